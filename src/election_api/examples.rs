@@ -105,6 +105,7 @@ pub fn peer(host: u8, replica_of: Option<u8>) -> PeerState {
         redis: Some(redis_addr(host)),
         redis_responsive: true,
         unrecorded: false,
+        copy_counts: true,
         listed: true,
         in_dns_for: None,
         copy: Some(copy(host, replica_of)),

@@ -152,6 +152,11 @@ impl Membership {
         self.members.iter().any(|member| !member.witness && member.name == name)
     }
 
+    /// The names of the members that have a Redis.
+    pub fn data_members(&self) -> impl Iterator<Item = &String> + Clone {
+        self.members.iter().filter(|member| !member.witness).map(|member| &member.name)
+    }
+
     /// Whether every quorum under these settings shares a member with every quorum under `other`.
     /// Otherwise both sides could elect a leader while the members are being changed.
     pub fn overlaps(&self, other: &Membership) -> bool {

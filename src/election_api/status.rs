@@ -93,6 +93,8 @@ pub struct PeerState {
     pub redis_responsive: bool,
     /// The peer has a volume that has not recorded its copy.
     pub unrecorded: bool,
+    /// The peer does not report its copy as lost (rule 8.3).
+    pub copy_counts: bool,
     /// This node hears the peer, whether or not the peer hears this node.
     pub heard: bool,
     /// DNS or `--peer` lists the peer's address.
@@ -148,6 +150,28 @@ pub struct SyncStatus {
     pub in_force: bool,
     /// How much longer the first activation waits for missing members, if it does.
     pub activates_in: Option<Duration>,
+    /// The local copy has every write that this node has confirmed.
+    pub copy_counts: bool,
+    /// Why the members in reach could begin no epoch, which an election and a lost copy need.
+    pub epoch_obstacle: Option<CopyShortage>,
+}
+
+/// Too few of the `total` data members have a copy that counts (rule 8.3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyShortage {
+    pub counting: usize,
+    pub needed: usize,
+    pub total: usize,
+}
+
+impl core::fmt::Display for CopyShortage {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let CopyShortage { counting, needed, total } = self;
+        write!(
+            f,
+            "the copies of {counting} members are in reach, --sync-replicas needs {needed} of {total}"
+        )
+    }
 }
 
 /// What a node without a leader waits for.

@@ -139,7 +139,7 @@ mod tests {
             required_copies: 1,
             confirming: 2,
             in_force: true,
-            activates_in: None,
+            ..SyncStatus::default()
         };
         ElectionStatus {
             copy: Some(copy(1, None)),
@@ -158,7 +158,7 @@ mod tests {
             required_copies: 1,
             confirming: 0,
             in_force: false,
-            activates_in: None,
+            ..SyncStatus::default()
         };
         let view = ElectionStatus { sync: Some(sync), ..at_master() };
         let facts = WriteFacts { connected_replicas: 0, ..FACTS };

@@ -83,15 +83,13 @@ impl Facts {
 
     /// The number of members that have a Redis.
     pub(crate) fn data_member_count(&self) -> usize {
-        self.membership.members.iter().filter(|member| !member.witness).count()
+        self.membership.data_members().count()
     }
 
     /// The names of the other members that have a Redis.
     pub(crate) fn other_data_members(&self) -> impl Iterator<Item = &str> {
         let own = &self.membership;
-        let others =
-            own.members.iter().filter(move |member| !member.witness && member.name != own.name);
-        others.map(|member| member.name.as_str())
+        own.data_members().filter(move |name| **name != own.name).map(String::as_str)
     }
 
     /// Whether a person has just named this member, at any node. That discards its copy.

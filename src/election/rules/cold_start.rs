@@ -85,7 +85,7 @@ pub(crate) fn missing_members(
     sync: &SyncReplicas,
     takes_part: impl Fn(NodeId) -> bool,
 ) -> Vec<String> {
-    let listed = facts.membership.members.iter().filter(|it| !it.witness).map(|it| &it.name);
+    let listed = facts.membership.data_members();
     let heard = facts.heartbeats().filter_map(|(_, _, it)| it.volume.as_ref());
     let own = facts.ranking_record().map(|record| &record.members);
     // Until a person has chosen a data set, a record may list the members of another hive.

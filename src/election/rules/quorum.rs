@@ -134,7 +134,7 @@ pub(crate) fn abstains(facts: &Facts) -> bool {
 }
 
 /// Whether a node other than `node` has this name: this node, or a heard peer.
-fn is_name_taken(facts: &Facts, name: &str, node: NodeId) -> bool {
+pub(crate) fn is_name_taken(facts: &Facts, name: &str, node: NodeId) -> bool {
     let mut heard = facts.heartbeats();
     (node != facts.settings.me && name == facts.membership.name)
         || heard.any(|(other, _, heartbeat)| other != node && heartbeat.membership.name == name)

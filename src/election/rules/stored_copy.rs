@@ -113,10 +113,9 @@ fn objection_to(
 fn have_confirmed_writes(facts: &Facts, running: &[&MemberCopy]) -> bool {
     let counting = || running.iter().filter(|it| it.sync.replicas > 0 && it.sync.copy.counts());
     let tolerated_losses = counting().map(|it| it.sync.tolerated_losses).min().unwrap_or(0);
-    let members = facts.membership.members.iter().filter(|member| !member.witness).count();
     running.iter().any(|it| it.state.writes == WriteLevel::Confirmed)
         && (counting().any(|it| it.leads)
-            || counting().count() + tolerated_losses as usize >= members)
+            || counting().count() + tolerated_losses as usize >= facts.data_member_count())
 }
 
 /// Whether another data set must not replace one with these writes. A standby site has none,

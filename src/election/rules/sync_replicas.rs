@@ -19,8 +19,7 @@
 //! begin a later epoch share a copy that counts.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
@@ -29,8 +28,8 @@ use crate::frame::{Heartbeat, MarkerAck};
 use crate::rules::{Lease, quorum, ranking};
 use crate::timers::ACTIVATION_TIMEOUT;
 use crate::{
-    CopyCount, CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId, RedisRole,
-    ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time, copy_state,
+    CopyCount, CopyShortage, CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId,
+    RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time, copy_state,
 };
 
 /// The state of `--sync-replicas`: which copies still have every write that they acknowledged, and
@@ -99,7 +98,9 @@ struct MemberAck {
 
 /// A data member that takes part in beginning an epoch.
 struct Participant<'a> {
-    name: &'a str,
+    membership: &'a Membership,
+    /// The member does not abstain, and its settings do not conflict with this node's.
+    is_valid: bool,
     /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
     /// How many data members may be missing or have lost their copies, according to this member.
@@ -394,14 +395,18 @@ impl SyncReplicas {
     /// A follower whose lost copy is in sync, and would count again in a new epoch.
     pub(crate) fn find_readmittable(&self, facts: &Facts) -> Option<NodeId> {
         let leadership = facts.leadership().filter(|_| self.enabled)?;
-        let readmittable = heard_named_nodes(facts).find(|(_, heartbeat)| {
+        let readmittable = facts.heartbeats().find(|(node, _, heartbeat)| {
             let is_following =
                 heartbeat.following.is_some_and(|it| it.leadership.epoch == leadership.epoch);
             let lost = heartbeat.sync.copy.is_lost_in(leadership.epoch);
             let in_sync = heartbeat.is_in_sync();
-            is_following && lost && in_sync && !heartbeat.stopping
+            is_following
+                && lost
+                && in_sync
+                && !heartbeat.stopping
+                && quorum::is_valid_by_name(facts, *node, heartbeat)
         });
-        readmittable.map(|(node, _)| node)
+        readmittable.map(|(node, _, _)| node)
     }
 
     // --- Changing K ---
@@ -488,7 +493,7 @@ impl SyncReplicas {
 
     /// Whether enough members have stored this epoch for `leader`. Epoch 0 asks whether they could.
     pub(crate) fn may_begin_epoch(&self, facts: &Facts, epoch: Epoch, leader: NodeId) -> bool {
-        copy_shortage_reason(facts, &self.epoch_participants(facts, epoch, leader)).is_none()
+        copy_shortage(facts, &self.epoch_participants(facts, epoch, leader)).is_none()
     }
 
     /// The members that take part in beginning `epoch`: this leader, and its followers that have
@@ -502,7 +507,7 @@ impl SyncReplicas {
     ) -> Vec<Participant<'a>> {
         let master = facts.master_copy();
         let ranking = ranking::order(facts);
-        let others = heard_named_nodes(facts).filter(|(node, heartbeat)| {
+        let others = facts.reachable().filter(|(node, _, heartbeat)| {
             let is_following = heartbeat.follows_leader(facts.settings.me);
             let knows_epoch = epoch == Epoch(0)
                 || (heartbeat.sync.stored_epoch >= epoch && heartbeat.epoch <= epoch);
@@ -514,20 +519,34 @@ impl SyncReplicas {
                 _ => true,
             };
             let acceptable = behind || *node == next_leader;
-            is_following && knows_epoch && acceptable && facts.is_reachable(*node)
+            is_following && knows_epoch && acceptable
         });
-        let others = others.filter_map(|(_, heartbeat)| to_participant(heartbeat, heartbeat.copy));
+        let others = others.filter_map(|(node, _, it)| to_participant(facts, node, it.copy));
         others.chain(self.own_participant(facts, epoch)).collect()
     }
 
-    /// This node as a participant in beginning `epoch`; `None` if it abstains, or unless its
-    /// Redis answers and has stored the epoch.
+    /// This node as a participant in beginning `epoch`; `None` unless its Redis answers and has
+    /// stored the epoch, or if another node has its name.
     fn own_participant<'a>(&self, facts: &'a Facts, epoch: Epoch) -> Option<Participant<'a>> {
-        let copy = facts.local.responsive_copy()?;
-        let participates = !quorum::abstains(facts) && self.has_stored_epoch(facts, epoch);
-        let copy_counts = self.copy.counts() && copy.is_complete();
-        let (name, tolerated_losses) = (&facts.membership.name, self.tolerated_losses);
-        participates.then_some(Participant { name, copy_counts, tolerated_losses })
+        let (copy, membership) = (facts.local.responsive_copy()?, &facts.membership);
+        let is_unique = !quorum::is_name_taken(facts, &membership.name, facts.settings.me);
+        (is_unique && self.has_stored_epoch(facts, epoch)).then_some(Participant {
+            membership,
+            is_valid: !quorum::abstains(facts),
+            copy_counts: self.copy.counts() && copy.is_complete(),
+            tolerated_losses: self.tolerated_losses,
+        })
+    }
+
+    /// This node and the reachable peers for which `takes_part` is true, as participants.
+    fn participants_in_reach<'a>(
+        &self,
+        facts: &'a Facts,
+        takes_part: impl Fn(NodeId) -> bool,
+    ) -> Vec<Participant<'a>> {
+        let others = facts.reachable().filter(|(node, _, _)| takes_part(*node));
+        let others = others.filter_map(|(node, _, it)| to_participant(facts, node, it.copy));
+        others.chain(self.own_participant(facts, Epoch(0))).collect()
     }
 
     /// Why too few copies are reachable for a vote request to succeed; `None` if there are enough.
@@ -538,17 +557,14 @@ impl SyncReplicas {
         if !facts.is_data_member(&facts.membership.name) && !facts.settings.witness {
             return Some(String::from("only --members lead with --sync-replicas"));
         }
-        let others = heard_named_nodes(facts).filter(|(node, _)| facts.is_reachable(*node));
-        let others = others.filter_map(|(_, heartbeat)| to_participant(heartbeat, heartbeat.copy));
-        let all: Vec<_> = others.chain(self.own_participant(facts, Epoch(0))).collect();
-        copy_shortage_reason(facts, &all)
+        copy_shortage(facts, &self.participants_in_reach(facts, |_| true)).map(|it| it.to_string())
     }
 
     /// Whether this leader's followers alone could begin an epoch, so that one of them has every
     /// confirmed write, and has the data of the last import or restore.
     pub(crate) fn others_have_confirmed_writes(&self, facts: &Facts, restores_file: bool) -> bool {
         let mut others = self.epoch_participants(facts, Epoch(0), facts.settings.me);
-        others.retain(|member| member.name != facts.membership.name);
+        others.retain(|member| member.membership.name != facts.membership.name);
         // Imported data that no follower has yet may exist nowhere else. A file does, and its restore
         // has not been reported as done (rule 2.11).
         let data_version = |term: Option<Term>| term.unwrap_or_default().data_version;
@@ -556,7 +572,7 @@ impl SyncReplicas {
             copy.is_complete() && data_version(copy.term) >= data_version(facts.master_term())
         };
         let is_copied = restores_file || facts.copies().any(has_restored_data);
-        is_copied && (!self.enabled || copy_shortage_reason(facts, &others).is_none())
+        is_copied && (!self.enabled || copy_shortage(facts, &others).is_none())
     }
 
     /// Why the voters of this epoch have too few copies; `None` if they have enough. `vote_of` gives
@@ -571,11 +587,10 @@ impl SyncReplicas {
             return None;
         }
         // An older heartbeat may not report the voter's last write yet.
-        let current = heard_named_nodes(facts).filter(|(_, heartbeat)| heartbeat.epoch >= epoch);
-        let voters =
-            current.filter_map(|(node, heartbeat)| to_participant(heartbeat, vote_of(node)?));
+        let current = facts.heartbeats().filter(|(_, _, heartbeat)| heartbeat.epoch >= epoch);
+        let voters = current.filter_map(|(node, _, _)| to_participant(facts, node, vote_of(node)?));
         let all: Vec<_> = voters.chain(self.own_participant(facts, epoch)).collect();
-        copy_shortage_reason(facts, &all)
+        copy_shortage(facts, &all).map(|it| it.to_string())
     }
 
     // --- What is stored in Redis and reported ---
@@ -672,6 +687,9 @@ impl SyncReplicas {
             required_copies: if self.enabled { self.required_copies(facts) } else { 0 },
             confirming: confirming.count() as u32 + u32::from(own),
             in_force: self.enabled && self.tolerated_losses > 0,
+            copy_counts: self.copy.counts(),
+            epoch_obstacle: copy_shortage(facts, &self.participants_in_reach(facts, |_| true))
+                .filter(|_| self.enabled),
             activates_in: activates_at.map(|at| at.since(facts.now())),
         })
     }
@@ -704,25 +722,42 @@ fn is_own_epoch(facts: &Facts, epoch: Epoch) -> bool {
 
 /// Why an acknowledged write might be missing from all copies of these members; `None` if at
 /// least one of them must have every such write.
-fn copy_shortage_reason(facts: &Facts, participants: &[Participant]) -> Option<String> {
-    member_lists(facts).find_map(|list| {
-        let total = list.members.iter().filter(|member| !member.witness).count();
-        let listed = || participants.iter().filter(|it| list.lists_with_redis(it.name));
-        let counting = listed().filter(|member| member.copy_counts).count();
-        let tolerated_losses = listed().map(|member| member.tolerated_losses).min();
-        let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize);
-        let mut members = list.members.iter().filter(|member| !member.witness);
-        let all_take_part = members.all(|member| {
-            listed().any(|it| it.name == member.name) || facts.starts_without(&member.name)
-        });
-        let enough = all_take_part || counting >= needed.max(1);
-        (!enough).then(|| {
-            format!(
-                "the copies of {counting} members are in reach, \
-                 --sync-replicas needs {needed} of {total}"
-            )
-        })
-    })
+fn copy_shortage(facts: &Facts, participants: &[Participant]) -> Option<CopyShortage> {
+    // If everybody on every list takes part, it does not matter that the lists conflict.
+    let lists = member_lists(facts).chain(participants.iter().map(|it| it.membership));
+    if lists
+        .flat_map(Membership::data_members)
+        .all(|name| takes_part(facts, participants.iter(), name))
+    {
+        return None;
+    }
+    let valid = participants.iter().filter(|it| it.is_valid);
+    member_lists(facts).find_map(|list| shortage_in(facts, list.data_members(), valid.clone()))
+}
+
+/// The shortage of copies by one list of data members.
+fn shortage_in<'a>(
+    facts: &Facts,
+    mut list: impl Iterator<Item = &'a String> + Clone,
+    participants: impl Iterator<Item = &'a Participant<'a>> + Clone,
+) -> Option<CopyShortage> {
+    let listed =
+        participants.clone().filter(|it| list.clone().any(|name| *name == it.membership.name));
+    let (total, counting) =
+        (list.clone().count(), listed.clone().filter(|it| it.copy_counts).count());
+    let tolerated_losses = listed.map(|member| member.tolerated_losses).min();
+    let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize).max(1);
+    let is_enough =
+        counting >= needed || list.all(|name| takes_part(facts, participants.clone(), name));
+    (!is_enough).then_some(CopyShortage { counting, needed, total })
+}
+
+fn takes_part<'a>(
+    facts: &Facts,
+    mut participants: impl Iterator<Item = &'a Participant<'a>>,
+    name: &str,
+) -> bool {
+    participants.any(|it| it.membership.name == name) || facts.starts_without(name)
 }
 
 /// Whether the local Redis has stored that a write of this epoch may be confirmed in the stream
@@ -747,12 +782,6 @@ fn has_stored_term(facts: &Facts, epoch: Epoch) -> bool {
 /// Whether this node is a data member and does not abstain.
 fn is_voting_data_member(facts: &Facts) -> bool {
     facts.is_data_member(&facts.membership.name) && !quorum::abstains(facts)
-}
-
-/// The heard nodes that may be members, by this node's list or by another one.
-fn heard_named_nodes(facts: &Facts) -> impl Iterator<Item = (NodeId, &Heartbeat)> {
-    let heard = facts.heartbeats().map(|(node, _, it)| (node, it));
-    heard.filter(|(node, heartbeat)| quorum::is_valid_by_name(facts, *node, heartbeat))
 }
 
 /// The heard members that have a Redis and count for the quorum, with their heartbeats. A
@@ -901,14 +930,19 @@ impl MarkerAcks {
 }
 
 /// A peer as a participant in beginning an epoch. `None` if its Redis does not answer, because its
-/// copy is then neither available nor known to be lost.
-fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant<'_>> {
-    let copy = copy.filter(|_| heartbeat.redis_responsive)?;
+/// copy is then neither available nor known to be lost, or if another node has its name.
+fn to_participant(facts: &Facts, node: NodeId, copy: Option<DataCopy>) -> Option<Participant<'_>> {
+    let heartbeat = facts
+        .heartbeat(node)
+        .filter(|it| !quorum::is_name_taken(facts, &it.membership.name, node))?;
+    let (sync, copy) = (heartbeat.sync, copy.filter(|_| heartbeat.redis_responsive)?);
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
-    let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.copy.counts() && same_run;
-    let copy_counts = counts && copy.is_complete();
-    let (name, tolerated_losses) = (&heartbeat.membership.name, heartbeat.sync.tolerated_losses);
-    Some(Participant { name, copy_counts, tolerated_losses })
+    Some(Participant {
+        membership: &heartbeat.membership,
+        is_valid: quorum::is_valid_by_name(facts, node, heartbeat),
+        copy_counts: sync.replicas > 0 && sync.copy.counts() && same_run && copy.is_complete(),
+        tolerated_losses: sync.tolerated_losses,
+    })
 }
 
 #[cfg(test)]

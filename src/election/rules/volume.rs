@@ -89,14 +89,13 @@ impl Recorder {
             }
             (new, old) => new.or(old)?,
         };
-        let members = facts.membership.members.iter().filter(|member| !member.witness);
         Some(Record {
             position,
             was_master,
             site_takeovers: pause.takeover().counter,
             last_write: facts.last_write(),
             tolerated_losses: sync.tolerated_losses(),
-            members: members.map(|member| member.name.clone()).collect(),
+            members: facts.membership.data_members().cloned().collect(),
             writes: facts.write_level(),
         })
     }
