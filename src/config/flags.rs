@@ -246,6 +246,13 @@ pub struct Flags {
     #[arg(long, env = "HIVE_DATA_DIR", value_name = "DIR", default_value = "/data")]
     pub data_dir: String,
 
+    /// With --persistence aof: a copy that Redis has loaded from its volume never counts for
+    /// --sync-replicas, so after an outage the hive waits for all members. Set it before you restore a
+    /// volume from a snapshot
+    #[arg(long, env = "HIVE_WAIT_FOR_ALL_VOLUMES", value_name = "true|false")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub wait_for_all_volumes: Option<String>,
+
     /// This hive is a standby site: it copies the data of the first site, and refuses clients until
     /// `redis-hive import cutover` promotes it. The address is redis://[USER@]HOST[:PORT], rediss:// for
     /// TLS, or redis+sentinel://HOST[:PORT]/NAME

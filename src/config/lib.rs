@@ -127,6 +127,8 @@ pub struct Config {
     pub restore_from: Option<PathBuf>,
     /// `--data-dir` with `--persistence aof`; `None` if the data is only in memory, and for a witness.
     pub data_dir: Option<PathBuf>,
+    /// Whether a quorum of volumes is never enough.
+    pub wait_for_all_volumes: bool,
     /// `None` unless this hive is a standby site.
     pub standby: Option<Standby>,
     /// `None` if this node writes no backups.
@@ -230,6 +232,8 @@ impl Config {
             sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
             rescue: parse_rescue(&mut reader, flags, outside),
             restore_from: parse_restore_from(&mut reader, flags),
+            wait_for_all_volumes: reader
+                .boolean("--wait-for-all-volumes", flags.wait_for_all_volumes.as_ref()),
             data_dir: parse_data_dir(&mut reader, flags).filter(|_| !witness),
             standby: parse_standby(&mut reader, flags),
             backup: parse_backup(&mut reader, flags),
