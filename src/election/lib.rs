@@ -262,6 +262,7 @@ impl Election {
         for addr in self.facts.next_peer_probes() {
             self.probe(addr, self.facts.now());
         }
+        self.refresh_recorded_count();
         self.reconcile();
         self.end_stalled_full_syncs();
         self.store_metadata();
@@ -537,6 +538,9 @@ impl Election {
         let is_configured = self.facts.has_member_list() && self.facts.settings.sync_replicas > 0;
         if is_configured && self.sync.recover_copy_state(&self.facts) {
             self.facts.recover_stream();
+            if self.sync.copy_counts() {
+                self.facts.recover_reserved_epoch();
+            }
         }
         self.sync.refresh_enabled(&self.facts);
         if is_configured {
@@ -577,6 +581,7 @@ impl Election {
             return;
         }
         self.facts.refresh_write_level();
+        self.facts.refresh_started_from(None);
         if let Some((admission, term, has_diverged)) = stored_copy::admit(&self.facts, &self.sync) {
             self.facts.local.admit(admission, term);
             if has_diverged {

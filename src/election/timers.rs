@@ -221,6 +221,10 @@ pub(crate) const VOLUME_SWITCHOVER_BACKOFF: Duration = Duration::from_secs(60);
 /// How long a stopping master waits for its last record. Its earlier one still ranks first.
 pub(crate) const FINAL_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a quorum of stored copies waits for the other members, whose disks may have more (rule
+/// 9.4).
+pub(crate) const MISSING_VOLUMES_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long `start-without` applies. It must not linger and allow an election much later.
 pub(crate) const START_WITHOUT_TIMEOUT: Duration = ADMIN_REQUEST_TIMEOUT;
 

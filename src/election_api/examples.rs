@@ -52,6 +52,7 @@ pub fn default_settings() -> Settings {
         has_rescue_dir: false,
         has_restore_source: false,
         is_standby_site: false,
+        waits_for_all_volumes: false,
         persistence: false,
         seed: 1,
     }

@@ -13,7 +13,7 @@ use super::types::{
     DataCopy, Epoch, Incarnation, Leadership, LineageId, Master, NodeId, NodeRole, RedisAddr,
     ReplId, Term, Version, WallTime,
 };
-use super::volume::{DataSetState, VolumeState};
+use super::volume::{DataSetState, Position, VolumeState};
 use crate::string_enum;
 
 /// A message with its sender and a sequence number.
@@ -157,6 +157,12 @@ pub struct Heartbeat {
     pub volume: Option<VolumeState>,
     /// Since protocol 1.10; `None` without `--persistence`.
     pub data_set: Option<DataSetState>,
+    /// The sender lets stored copies count (rule 9.12). Since protocol 1.11; `false` from an older
+    /// node, and with `--wait-for-all-volumes`.
+    pub counts_stored_copies: bool,
+    /// The record from which the hive last started while a member was missing, with the epoch of that
+    /// start (rule 9.9). Since protocol 1.11.
+    pub started_from: Option<Position>,
 }
 
 /// What a node has found in `--restore-from`.
@@ -338,7 +344,8 @@ pub struct SyncState {
     /// How many copies besides the master's have every recently acknowledged write.
     pub required_copies: u32,
     pub copy: CopyCount,
-    /// The newest epoch that the sender has stored in its Redis.
+    /// The newest epoch that the sender has stored in its Redis, and that its record allows (rule
+    /// 9.12).
     pub stored_epoch: Epoch,
 }
 

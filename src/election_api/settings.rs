@@ -75,6 +75,8 @@ pub struct Settings {
     pub is_standby_site: bool,
     /// `--persistence`: the local Redis keeps its data on a volume.
     pub persistence: bool,
+    /// `--wait-for-all-volumes`: no stored copy counts.
+    pub waits_for_all_volumes: bool,
     /// The factor of [`Settings::stretch`]. It is 1 except in tests on real servers.
     pub stretch_factor: u32,
     /// Seeds the random delay between two vote requests, the only randomness in the election.
@@ -247,6 +249,18 @@ pub struct Ablation {
     pub volume_stored_always_ranks: bool,
     /// An operation succeeds before other members have recorded its data (rule 9.7).
     pub volume_unrecorded_operation: bool,
+    /// A record counts whatever the settings of its node and of the others are (rule 9.12).
+    pub volume_always_counts: bool,
+    /// A stored copy that counts does not know the epochs that its record allowed (rule 9.12).
+    pub volume_forgets_reserve: bool,
+    /// A node acts as if the disk already had the change of its record's count (rule 9.12).
+    pub volume_count_unsynced: bool,
+    /// A copy counts although a person names members, or another data set is in reach (rule 9.12).
+    pub volume_counts_in_conflict: bool,
+    /// A quorum of volumes starts without waiting for the other members (rule 9.4).
+    pub volume_starts_at_once: bool,
+    /// A copy beyond the position from which the hive started is not kept (rule 9.9).
+    pub volume_keeps_no_later_copy: bool,
     /// Added bug: a node votes for every candidate of an epoch.
     pub vote_twice: bool,
     /// Added bug: the ranking of candidates ignores their data.

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::types::{Epoch, LineageId, ReplId, RunId, Term};
 
@@ -33,6 +34,9 @@ pub struct Record {
     /// The names of the members with a Redis. Any of them may have a newer record.
     pub members: Vec<String>,
     pub writes: WriteLevel,
+    /// Set if the copy counts after a restart of Redis: the files have every write that the node has
+    /// confirmed, and it has taken part in no later epoch than this (rule 9.12).
+    pub counts_until: Option<Epoch>,
 }
 
 /// What is known of the writes to a data set. It decides what a stored copy may replace (rule 9.10).
@@ -79,6 +83,9 @@ pub enum VolumeOrder {
     /// Wait until the append-only files have all that Redis holds now, sync them, and then write
     /// and sync this record (rule 9.1). The driver keeps it valid when Redis rewrites the files.
     Write(Record),
+    /// Raise or withdraw [`Record::counts_until`], if the record has one. This does not wait for
+    /// Redis, which may be rewriting its files.
+    CountUntil(Option<Epoch>),
     /// Erase the record, because Redis is about to load data that it would overstate.
     Void,
     /// Keep the append-only files under another name, because a full sync is about to replace them.
@@ -134,6 +141,9 @@ pub struct VolumeStatus {
     /// The members with a Redis that are out of reach, while this node has no leader. It is what
     /// `redis-hive start-without` has to name.
     pub missing: Vec<String>,
+    /// When the hive starts without them, if the stored copies in reach are enough (rule 9.4). It is
+    /// zero while only a member that loads is waited for.
+    pub starts_in: Option<Duration>,
     /// The data sets among which a person has to choose; empty if there is only one (rule 9.10).
     pub conflict: Vec<DataSetHolders>,
     /// The local copy is not replaced, because it must be kept and its rescue fails (rule 9.9).

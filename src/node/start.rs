@@ -273,6 +273,7 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         has_rescue_dir: config.rescue.is_some() && !config.witness,
         has_restore_source: config.restore_from.is_some() && !config.witness,
         persistence: config.data_dir.is_some(),
+        waits_for_all_volumes: config.wait_for_all_volumes,
         is_standby_site: config.standby.is_some(),
         stretch_factor: hive_net::stretch_factor(),
         seed: hive_net::random_u64(),

@@ -28,7 +28,7 @@ pub const MAGIC: u16 = 0x5248;
 /// The major version of the protocol. Nodes with different major versions do not communicate.
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
-pub const PROTOCOL_MINOR: u16 = 10;
+pub const PROTOCOL_MINOR: u16 = 11;
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
@@ -232,6 +232,7 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.8 | `peer_timeout_ms`, `handed_over` |
 /// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover`, `volume` |
 /// | 1.10 | `data_set` |
+/// | 1.11 | `counts_stored_copies`, `started_from` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
@@ -239,7 +240,8 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const PLACE: usize = 8 + 8 + 1 + SINCE_MINOR_8;
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
     const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1 + SINCE_MINOR_10;
-    const SINCE_MINOR_10: usize = 1;
+    const SINCE_MINOR_10: usize = 1 + SINCE_MINOR_11;
+    const SINCE_MINOR_11: usize = 1 + 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -251,6 +253,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::HEARTBEAT, 7) => &[0; SINCE_MINOR_8],
         (kind::HEARTBEAT, 8) => &[0; SINCE_MINOR_9],
         (kind::HEARTBEAT, 9) => &[0; SINCE_MINOR_10],
+        (kind::HEARTBEAT, 10) => &[0; SINCE_MINOR_11],
         (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1 + 1],
         (kind::VOTE_REQUEST, ..=8) => &[0; 1],
         (kind::VOTE, ..=3) => &[0; 1],
@@ -508,6 +511,8 @@ wire!(
         handover: Option<WireSiteTakeover>,
         volume: Option<WireVolumeState>,
         data_set: Option<WireDataSetState>,
+        counts_stored_copies: bool,
+        started_from: Option<WirePosition>,
     }
 );
 

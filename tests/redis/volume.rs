@@ -112,6 +112,7 @@ fn record(offset: u64) -> Record {
         site_takeovers: 0,
         last_write: term,
         tolerated_losses: 1,
+        counts_until: None,
         members: Vec::new(),
         writes: hive_election::WriteLevel::Written,
     }

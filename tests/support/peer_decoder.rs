@@ -205,6 +205,18 @@ impl AnnotatingReader<'_> {
                 let held_back = it.option(&format!("{name}.held_back"), Self::id)?;
                 Ok(hive_election::DataSetState { writes, held_back })
             })?,
+            counts_stored_copies: self.bool("counts_stored_copies")?,
+            started_from: self.option("started_from", Self::position)?,
+        })
+    }
+
+    fn position(&mut self, name: &str) -> ReadResult<Position> {
+        Ok(Position {
+            lineage: self.id(&format!("{name}.lineage"))?,
+            replid: self.id(&format!("{name}.replid"))?,
+            term: self.term(&format!("{name}.term"))?,
+            offset: self.u64(&format!("{name}.offset"))?,
+            epoch: self.epoch(&format!("{name}.epoch"))?,
         })
     }
 
@@ -220,15 +232,7 @@ impl AnnotatingReader<'_> {
             })?,
             recorded: self.bool(&field("recorded"))?,
             master_records: self.bool(&field("master_records"))?,
-            announced: self.option(&field("announced"), |it, name| {
-                Ok(hive_election::Position {
-                    lineage: it.id(&format!("{name}.lineage"))?,
-                    replid: it.id(&format!("{name}.replid"))?,
-                    term: it.term(&format!("{name}.term"))?,
-                    offset: it.u64(&format!("{name}.offset"))?,
-                    epoch: it.epoch(&format!("{name}.epoch"))?,
-                })
-            })?,
+            announced: self.option(&field("announced"), Self::position)?,
             members: self.list(&field("members"), 64, Self::text)?,
             start_without: self.list(&field("start_without"), 64, Self::text)?,
         })

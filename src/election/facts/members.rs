@@ -92,6 +92,12 @@ impl Facts {
         own.data_members().filter(move |name| **name != own.name).map(String::as_str)
     }
 
+    /// The data members in the records of the stored copies that rank.
+    pub(crate) fn recorded_member_lists(&self) -> impl Iterator<Item = &Vec<String>> {
+        let heard = self.heartbeats().filter_map(|(_, _, it)| Some(&it.volume.as_ref()?.members));
+        heard.chain(self.ranking_record().map(|record| &record.members))
+    }
+
     /// Whether a person has just named this member, at any node. That discards its copy.
     pub(crate) fn is_named(&self, name: &str) -> bool {
         let heard = self.heartbeats();

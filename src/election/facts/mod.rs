@@ -31,7 +31,7 @@ use crate::facts::reachability::{PeerProbes, RedisReachability};
 use crate::facts::remote_redis::{MasterWatch, ProbeCache};
 use crate::facts::step_downs::StepDownLog;
 use crate::facts::volume::Volume;
-use crate::{Clocks, Membership, Settings, Term, Time};
+use crate::{Clocks, Membership, Position, Settings, Term, Time};
 
 /// What this node knows of itself, its Redis, its peers and the time.
 #[derive(Debug)]
@@ -62,6 +62,7 @@ pub(crate) struct Facts {
     markers_refused: bool,
     restoring: bool,
     last_write: Term,
+    started_from: Option<Position>,
     /// When this node last knew of a copy anywhere, or started.
     copy_seen_at: Time,
     /// With `--restore-from`: no node has a backup, so the hive may start empty (rule 2.13).
@@ -101,6 +102,7 @@ impl Facts {
             markers_refused: false,
             restoring: false,
             last_write: Term::default(),
+            started_from: None,
             copy_seen_at: now,
             bootstrap_empty: false,
             watch: MasterWatch::default(),

@@ -6,8 +6,8 @@
 use crate::facts::Facts;
 use crate::timers::{RECORD_INTERVAL, RECORD_RETRY_DELAY, VOLUME_FAILURE_TIMEOUT};
 use crate::{
-    HexId, Record, RedisRole, ReplicationInfo, RunId, StoredCopy, StoredRank, Time, VolumeOrder,
-    VolumeResult,
+    Epoch, HexId, Position, Record, RedisRole, ReplicationInfo, RunId, StoredCopy, StoredRank,
+    Time, VolumeOrder, VolumeResult,
 };
 
 /// What this node knows of its volume. All but `fsyncs_always` is reset when Redis restarts.
@@ -26,6 +26,9 @@ pub(crate) struct Volume {
     /// Since when no order has succeeded, and whether the disk is at fault for the last one.
     unsuccessful: Option<(Time, VolumeResult)>,
     promotion: Option<StoredCopy>,
+    /// The lowest [`Record::counts_until`] that the disk may have. An order that is under way or has
+    /// failed may have reached it.
+    counts_until: Option<Epoch>,
 }
 
 impl Facts {
@@ -42,8 +45,15 @@ impl Facts {
             self.epochs.join(epoch);
         }
         let (run_id, fsyncs_always) = (Some(run_id), self.volume.fsyncs_always);
-        self.volume =
-            Volume { run_id, record, is_stored: true, fsyncs_always, ..Volume::default() };
+        let counts_until = record.as_ref().and_then(|record| record.counts_until);
+        self.volume = Volume {
+            run_id,
+            record,
+            is_stored: true,
+            fsyncs_always,
+            counts_until,
+            ..Volume::default()
+        };
         true
     }
 
@@ -82,10 +92,37 @@ impl Facts {
         !self.settings.persistence || self.volume.run_id == Some(run_id)
     }
 
+    /// The last epoch in which the disk may let the copy count after a restart (rule 9.12).
+    pub(crate) fn counts_until(&self) -> Option<Epoch> {
+        self.volume.counts_until.filter(|_| !ablated!(self, volume_count_unsynced))
+    }
+
+    /// Notes that this node may have taken part in every epoch that the record of its stored copy
+    /// allowed. Metadata in Redis would have the true epoch.
+    pub(crate) fn recover_reserved_epoch(&mut self) {
+        let reserved = self.volume.stored_record().and_then(|record| record.counts_until);
+        if let Some(epoch) = reserved.filter(|_| self.local_metadata().is_none())
+            && !ablated!(self, volume_forgets_reserve)
+        {
+            self.epochs.observe(epoch);
+        }
+    }
+
+    /// The record from which the hive last started without a member, with the epoch of that start.
+    pub(crate) fn started_from(&self) -> Option<Position> {
+        self.started_from
+    }
+
+    /// Adopts the newest such start among `own` and those that the peers report.
+    pub(crate) fn refresh_started_from(&mut self, own: Option<Position>) {
+        let heard = self.heartbeats().filter_map(|(_, _, it)| it.started_from);
+        self.started_from = heard.chain(self.started_from).chain(own).max_by_key(|it| it.epoch);
+    }
+
     /// Whether this node confirms only what it has recorded (rule 9.8).
     pub(crate) fn confirms_by_record(&self) -> bool {
         self.settings.persistence
-            && self.volume.fsyncs_always
+            && (self.volume.fsyncs_always || self.counts_until().is_some())
             && !ablated!(self, volume_confirms_unrecorded)
     }
 
@@ -143,9 +180,16 @@ impl Volume {
         self.unsuccessful = None;
         match &order {
             VolumeOrder::Write(record) => {
-                (self.record, self.recorded) = (Some(record.clone()), true)
+                (self.record, self.recorded) = (Some(record.clone()), true);
+                self.counts_until = record.counts_until;
             }
-            VolumeOrder::Void => (self.record, self.recorded) = (None, false),
+            VolumeOrder::CountUntil(epoch) => {
+                self.record.iter_mut().for_each(|it| it.counts_until = it.counts_until.and(*epoch));
+                self.counts_until = *epoch;
+            }
+            VolumeOrder::Void => {
+                (self.record, self.recorded, self.counts_until) = (None, false, None)
+            }
             VolumeOrder::Rescue { .. } => {}
         }
         Some(order)
@@ -181,11 +225,27 @@ impl Volume {
     }
 
     pub(crate) fn record_order(&mut self, id: u64, order: VolumeOrder, now: Time) {
+        if let VolumeOrder::Write(record) = &order {
+            self.counts_until = self.counts_until.into_iter().chain(record.counts_until).min();
+        }
         (self.pending, self.ordered_at) = (Some((id, order)), now);
     }
 
     pub(crate) fn record_erased(&mut self) {
-        self.record = None;
+        (self.record, self.counts_until) = (None, None);
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.run_id.is_some()
+    }
+
+    pub(crate) fn fsyncs_always(&self) -> bool {
+        self.fsyncs_always
+    }
+
+    /// Whether the count on the disk has to be withdrawn or raised to become `wanted`.
+    pub(crate) fn is_count_outdated(&self, wanted: Option<Epoch>) -> bool {
+        self.counts_until.is_some_and(|until| wanted.is_none_or(|wanted| wanted > until))
     }
 
     pub(crate) fn record_fsync_policy(&mut self, always: bool) {

@@ -151,6 +151,8 @@ impl Election {
             last_write: facts.last_write(),
             volume: volume::state(facts, &self.pause),
             data_set: facts.data_set_state(),
+            counts_stored_copies: !facts.settings.waits_for_all_volumes,
+            started_from: facts.started_from(),
             backup_offer: Some(self.operations.backup_offer()),
         }
     }

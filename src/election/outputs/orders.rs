@@ -82,6 +82,17 @@ impl Election {
         self.actions.extend(started.into_iter().map(Action::Probe));
     }
 
+    /// Raises or withdraws the count in the record. Votes wait for that, so it comes before all other
+    /// orders to the volume (rule 9.12).
+    pub(crate) fn refresh_recorded_count(&mut self) {
+        let (facts, wanted) = (&self.facts, self.sync.epoch_to_record(&self.facts));
+        let is_known =
+            facts.local.run_id().is_some_and(|it| self.sync.is_copy_recovered(facts, it));
+        if is_known && facts.volume.is_count_outdated(wanted) {
+            self.send_volume_order(VolumeOrder::CountUntil(wanted));
+        }
+    }
+
     /// Brings the record up to date.
     pub(crate) fn refresh_record(&mut self) {
         if !self.facts.settings.persistence {

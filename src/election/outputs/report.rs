@@ -267,15 +267,22 @@ impl Election {
 
     fn volume_status(&self) -> Option<VolumeStatus> {
         let (facts, sync, pause) = (&self.facts, &self.sync, &self.pause);
-        facts.settings.persistence.then(|| VolumeStatus {
+        if !facts.settings.persistence {
+            return None;
+        }
+        let missing = match facts.leadership() {
+            None => cold_start::missing_members(facts, sync, |_| true),
+            Some(_) => Vec::new(),
+        };
+        Some(VolumeStatus {
             record: facts.volume.record().cloned(),
             recorded: volume::is_recorded(facts, pause),
             conflict: stored_copy::conflicting_data_sets(facts, sync),
             awaits_rescue: self.rescue.awaits_rescue(facts, sync, pause),
-            missing: match facts.leadership() {
-                None => cold_start::missing_members(facts, sync, |_| true),
-                Some(_) => Vec::new(),
-            },
+            starts_in: missing
+                .first()
+                .and_then(|_| cold_start::time_to_start(facts, sync, |_| true)),
+            missing,
         })
     }
 }

@@ -541,8 +541,7 @@ impl Election {
         }
         // With `--sync-replicas`, this node's own vote counts only after its Redis has stored the
         // epoch (rule 8.3).
-        if self.sync.is_enabled()
-            && !self.sync.has_stored_epoch(&self.facts, self.facts.epochs.joined())
+        if self.sync.is_enabled() && self.sync.awaits_epoch(&self.facts, self.facts.epochs.joined())
         {
             return;
         }
@@ -666,6 +665,7 @@ impl Election {
         self.set_candidacy_step(CandidacyStep::Promoting(copy.info));
         self.report_phase(Phase::Promote);
         self.facts.volume.plan_promotion(cold_start::promoted_copy(&self.facts, &copy));
+        self.facts.refresh_started_from(cold_start::start_position(&self.facts, &self.sync));
         self.event_log.record_win_reason(
             copy.stored.map(|_| cold_start::describe_win(&self.facts, &self.sync, &copy)),
         );

@@ -296,12 +296,13 @@ impl Election {
     fn send_vote(&mut self) {
         let Some(vote) = self.voter.vote else { return };
         let (epoch, candidate) = (vote.epoch, vote.candidate);
-        if !self.sync.has_stored_epoch(&self.facts, epoch) {
+        if self.sync.awaits_epoch(&self.facts, epoch) {
             return self.voter.set_step(VoteStep::StoringEpoch);
         }
         self.voter.set_step(VoteStep::Sent);
         self.lease.record_vote_lease(&self.facts, candidate, epoch);
-        let copy = self.facts.local.responsive_copy();
+        let is_stored = self.sync.has_stored_epoch(&self.facts, epoch);
+        let copy = self.facts.local.responsive_copy().filter(|_| is_stored);
         self.report_vote_answer(self.facts.settings.me, candidate, epoch, Ok(copy));
         self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
     }

@@ -1,24 +1,30 @@
 //! `--persistence`: an election without a running copy (ELECTION 9.4 to 9.6).
 //!
-//! A member that is switched off may have the newest disk, so the hive waits for all members,
-//! without a limit. Only a person can tell that one will not return: `redis-hive start-without`.
+//! A member that is switched off may have the newest disk, so the hive waits for all members. If the
+//! stored copies of a quorum count (`recorded_count`), it waits only for a while. Otherwise only a
+//! person can tell that a member will not return: `redis-hive start-without`.
 //! The same command chooses between data sets: it discards the copies of the members that it names.
 //!
-//! Invariant: a stored copy is promoted only if every member takes part, or a person has named it.
+//! Invariant: a stored copy is promoted only if one that takes part has every acknowledged write, or
+//! every member takes part, or a person has named the others.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::rules::{SyncReplicas, quorum, ranking, stored_copy};
-use crate::{DataCopy, HexId, NodeId, StoredCopy, Term, WaitKind, WaitReason, WriteLevel};
+use crate::timers::{LOAD_STALL_TIMEOUT, MISSING_VOLUMES_TIMEOUT};
+use crate::{
+    DataCopy, HexId, NodeId, Position, StoredCopy, Term, Time, WaitKind, WaitReason, WriteLevel,
+};
 
 // --- Which members are needed ---
 
-/// Checks that a running copy takes part in the election, or else every member with a disk (rule
-/// 9.4). Only the peers for which `takes_part` is true count.
+/// Checks that a running copy takes part in the election, or else every member with a disk, or
+/// enough of them (rule 9.4). Only the peers for which `takes_part` is true count.
 pub(crate) fn require_disks(
     facts: &Facts,
     sync: &SyncReplicas,
@@ -38,7 +44,10 @@ pub(crate) fn require_disks(
     }
     let mut missing = missing_members(facts, sync, &takes_part);
     missing.retain(|name| !facts.starts_without(name));
-    if !missing.is_empty() {
+    let has_waited = || {
+        time_to_start(facts, sync, &takes_part) == Some(Duration::ZERO) && !is_member_loading(facts)
+    };
+    if !(missing.is_empty() || has_waited()) {
         return Err(WaitKind::Disks.with_text(format!(
             "no copy is running, and the volume of {} may have the newest data",
             missing.join(" or ")
@@ -66,6 +75,35 @@ pub(crate) fn require_disks(
     Err(WaitKind::Disks.with_text(reason))
 }
 
+/// How much longer the hive waits for its missing members; `None` unless the stored copies of a quorum
+/// are enough without them. The time counts from when that quorum has met.
+pub(crate) fn time_to_start(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    takes_part: impl Fn(NodeId) -> bool,
+) -> Option<Duration> {
+    let is_enough = sync.has_enough_volumes(facts, takes_part)
+        && quorum::unreachable_reason(facts).is_none()
+        && facts.all_copies().all(|copy| !copy.is_running())
+        && stored_copy::conflicting_data_sets(facts, sync).is_empty();
+    let mut arrivals: Vec<Time> =
+        facts.reachable().map(|(_, peer, _)| peer.first_heard_at).collect();
+    arrivals.sort_unstable();
+    let met_at = *arrivals.get((facts.settings.quorum as usize).checked_sub(2)?)?;
+    let left = MISSING_VOLUMES_TIMEOUT
+        .saturating_sub(facts.elapsed(met_at.max(facts.role.leader_lost_at())));
+    is_enough.then_some(if ablated!(facts, volume_starts_at_once) { Duration::ZERO } else { left })
+}
+
+fn is_member_loading(facts: &Facts) -> bool {
+    facts.reachable().any(|(node, _, heartbeat)| {
+        heartbeat
+            .copy
+            .is_some_and(|copy| copy.info.loading && !ablated!(facts, volume_starts_at_once))
+            && facts.peers.is_load_progressing(node, facts.now(), LOAD_STALL_TIMEOUT)
+    })
+}
+
 /// This node and the reachable peers whose Redis answers, by name.
 pub(crate) fn present_members(
     facts: &Facts,
@@ -86,11 +124,9 @@ pub(crate) fn missing_members(
     takes_part: impl Fn(NodeId) -> bool,
 ) -> Vec<String> {
     let listed = facts.membership.data_members();
-    let heard = facts.heartbeats().filter_map(|(_, _, it)| it.volume.as_ref());
-    let own = facts.ranking_record().map(|record| &record.members);
     // Until a person has chosen a data set, a record may list the members of another hive.
     let is_decided = stored_copy::conflicting_data_sets(facts, sync).is_empty();
-    let recorded = heard.map(|volume| &volume.members).chain(own).flatten().filter(|_| is_decided);
+    let recorded = facts.recorded_member_lists().flatten().filter(|_| is_decided);
     let all: BTreeSet<&String> = listed.chain(recorded).collect();
     let present = present_members(facts, takes_part);
     let is_missing = |name: &&String| present.iter().all(|(it, _)| it != name);
@@ -181,6 +217,16 @@ pub(crate) fn promoted_copy(facts: &Facts, copy: &DataCopy) -> Option<StoredCopy
     let has_writes = copy.info.keys > 0 || facts.write_level() > WriteLevel::Unwritten;
     let raised = above_missing.filter(|_| has_writes);
     raised.or(renewed).map(|term| StoredCopy { replid: HexId::NONE, term, lineage })
+}
+
+/// The position from which the hive starts, if this node promotes a stored copy while a member is
+/// missing.
+pub(crate) fn start_position(facts: &Facts, sync: &SyncReplicas) -> Option<Position> {
+    let record = facts
+        .volume
+        .stored_record()
+        .filter(|_| !missing_members(facts, sync, |_| true).is_empty())?;
+    Some(Position { epoch: facts.epochs.joined(), ..record.position })
 }
 
 /// Compares the winning stored copy with each other one.

@@ -15,6 +15,7 @@ pub(crate) mod min_replicas;
 pub(crate) mod pause;
 pub(crate) mod quorum;
 pub(crate) mod ranking;
+pub(crate) mod recorded_count;
 mod replication_links;
 mod rescue;
 pub(crate) mod stop_obstacles;

@@ -103,12 +103,19 @@ impl RescueState {
     }
 
     /// Whether the hive may lack confirmed writes of this copy: it is another data set, the hive was
-    /// started without it, or it has diverged. A person who names the member discards its copy.
+    /// started without it or from an earlier position, or it has diverged. A person who names the member discards its copy.
     fn must_keep(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
         let is_other_lineage = own.lineage.is_some_and(|lineage| lineage != master.lineage)
             && !own.provisional_lineage
             && !self.related_runs.contains_key(&master.run_id);
-        (is_other_lineage || self.has_diverged) && !facts.is_named(&facts.membership.name)
+        let is_beyond_start = facts.started_from().zip(own.term).is_some_and(|(start, term)| {
+            own.lineage == Some(start.lineage)
+                && (term, own.offset) > (start.term, start.offset)
+                && term.epoch < start.epoch
+                && !ablated!(facts, volume_keeps_no_later_copy)
+        });
+        (is_other_lineage || self.has_diverged || is_beyond_start)
+            && !facts.is_named(&facts.membership.name)
     }
 
     pub(crate) fn record_divergence(&mut self) {

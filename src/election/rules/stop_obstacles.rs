@@ -115,12 +115,17 @@ fn node_facts(
 ) -> Vec<NodeFacts> {
     let counted = quorum::counted_peers(facts);
     let keeping: BTreeSet<NodeId> = peers_that_keep_a_copy(facts, since).collect();
+    // A stored copy may count, but confirms nothing before its full sync has ended.
+    let can_confirm =
+        |copy: Option<DataCopy>| copy.is_some_and(|it| it.is_running() && it.is_complete());
     let peers = facts.reachable().map(|(id, _, heartbeat)| NodeFacts {
         id,
         witness: heartbeat.witness,
         stopping: heartbeat.stopping,
         counts_for_quorum: counted.contains(&id),
-        copy_counts: heartbeat.redis_responsive && heartbeat.sync.copy.counts(),
+        copy_counts: heartbeat.redis_responsive
+            && heartbeat.sync.copy.counts()
+            && can_confirm(heartbeat.copy),
         keeps_copy: keeping.contains(&id),
         is_usable: !heartbeat.reports_unreachable(id)
             && heartbeat.volume.as_ref().is_none_or(|volume| volume.recorded),
@@ -131,7 +136,9 @@ fn node_facts(
         witness: facts.settings.witness,
         stopping: facts.role.is_stopping(),
         counts_for_quorum: quorum::own_vote_count(facts) > 0,
-        copy_counts: facts.local.is_responsive() && sync.copy_counts(),
+        copy_counts: facts.local.is_responsive()
+            && sync.copy_counts()
+            && can_confirm(facts.local.copy()),
         keeps_copy: !facts.role.is_stopping()
             && facts.local.responsive_copy().is_some_and(|copy| copy.in_sync),
         is_usable: !facts.is_redis_unreachable() && !volume::is_unrecorded(facts, pause),

@@ -25,7 +25,7 @@ use core::cmp::Ordering;
 
 use crate::facts::Facts;
 use crate::frame::{Heartbeat, MarkerAck};
-use crate::rules::{Lease, quorum, ranking};
+use crate::rules::{Lease, quorum, ranking, recorded_count};
 use crate::timers::ACTIVATION_TIMEOUT;
 use crate::{
     CopyCount, CopyShortage, CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId,
@@ -103,6 +103,7 @@ struct Participant<'a> {
     is_valid: bool,
     /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
+    is_stored: bool,
     /// How many data members may be missing or have lost their copies, according to this member.
     tolerated_losses: u32,
 }
@@ -217,8 +218,12 @@ impl SyncReplicas {
             // Redis 6.2 looks empty while it receives a full sync. Like a copy that is loading, it
             // takes part in nothing meanwhile, and has all of its master's writes afterwards.
             let is_receiving = |it: DataCopy| it.info.syncing && !it.info.is_loading_from_sidecar();
-            if facts.local.copy().is_some_and(|copy| !copy.has_data() && !is_receiving(copy)) {
+            let is_empty = facts.local.copy().is_some_and(|it| !it.has_data() && !is_receiving(it));
+            if is_empty || (facts.local.is_stored() && !recorded_count::is_proved(facts)) {
                 self.mark_copy_lost();
+            } else if self.copy.counts() && recorded_count::is_overruled(facts) {
+                // The vote request may have arrived before the names.
+                self.copy = CopyCount::LostUntil(facts.epochs.joined());
             }
         }
     }
@@ -261,21 +266,28 @@ impl SyncReplicas {
 
     /// Decides once for each Redis process whether its copy counts, that is, still has every write
     /// that this node acknowledged. After a restart of the sidecar, only the metadata stored in
-    /// Redis for this very copy can show that. Returns whether it has decided now.
+    /// Redis for this very copy can show that, and after a restart of Redis only the record. Returns whether it has decided now.
     pub(crate) fn recover_copy_state(&mut self, facts: &Facts) -> bool {
         let is_new = |run_id| facts.has_read_metadata(run_id) && self.recovered_run != Some(run_id);
         let Some(info) = facts.local.info().filter(|info| is_new(info.run_id)) else {
             return false;
         };
+        let is_recorded = facts.local_metadata().is_none() && recorded_count::is_proved(facts);
+        if is_recorded && info.loading {
+            return false;
+        }
         let stored = facts.local_metadata().and_then(|metadata| metadata.sync);
-        let counts = copy_state(&info) == CopyState::Complete
-            && facts.continued_copy().is_some()
-            && stored.is_some_and(|stored| !stored.lost);
+        let is_kept = facts.continued_copy().is_some() && stored.is_some_and(|stored| !stored.lost);
+        let counts = copy_state(&info) == CopyState::Complete && (is_kept || is_recorded);
         self.recovered_run = Some(info.run_id);
         self.copy = if counts { CopyCount::Counts } else { CopyCount::Lost };
-        if let Some(stored) = stored.filter(|_| !self.set_by_leader) {
-            let configured = facts.settings.sync_replicas;
-            self.set_replicas(stored.required_copies, stored.tolerated_losses, configured);
+        let (configured, recorded) =
+            (facts.settings.sync_replicas, facts.volume.recorded_tolerated_losses());
+        let recorded = if ablated!(facts, sync_raises_at_once) { configured } else { recorded };
+        let known = stored.map(|it| (it.required_copies, it.tolerated_losses));
+        let known = known.or(is_recorded.then_some((recorded, recorded)));
+        if let Some((required_copies, tolerated_losses)) = known.filter(|_| !self.set_by_leader) {
+            self.set_replicas(required_copies, tolerated_losses, configured);
         }
         if counts && stored.is_some_and(|stored| stored.only_copy) {
             for name in facts.other_data_members() {
@@ -534,6 +546,7 @@ impl SyncReplicas {
             membership,
             is_valid: !quorum::abstains(facts),
             copy_counts: self.copy.counts() && copy.is_complete(),
+            is_stored: copy.stored.is_some(),
             tolerated_losses: self.tolerated_losses,
         })
     }
@@ -558,6 +571,18 @@ impl SyncReplicas {
             return Some(String::from("only --members lead with --sync-replicas"));
         }
         copy_shortage(facts, &self.participants_in_reach(facts, |_| true)).map(|it| it.to_string())
+    }
+
+    /// Whether the stored copies of this node and of the peers for which `takes_part` is true must have
+    /// every acknowledged write.
+    pub(crate) fn has_enough_volumes(
+        &self,
+        facts: &Facts,
+        takes_part: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.enabled
+            && shortage_with_records(facts, &self.participants_in_reach(facts, takes_part))
+                .is_none()
     }
 
     /// Whether this leader's followers alone could begin an epoch, so that one of them has every
@@ -624,6 +649,19 @@ impl SyncReplicas {
         !stores || ablated!(facts, sync_forgets) || self.state(facts).stored_epoch >= epoch
     }
 
+    /// Whether a vote in this epoch has to wait until the epoch is stored. A node whose volume fails
+    /// votes without its copy instead.
+    pub(crate) fn awaits_epoch(&self, facts: &Facts, epoch: Epoch) -> bool {
+        let is_in_redis = facts.local_metadata().is_some_and(|stored| stored.epoch >= epoch);
+        !(self.has_stored_epoch(facts, epoch) || (is_in_redis && facts.is_volume_failing()))
+    }
+
+    /// What the record should have in `counts_until` (rule 9.12).
+    pub(crate) fn epoch_to_record(&self, facts: &Facts) -> Option<Epoch> {
+        recorded_count::wanted_epoch(facts)
+            .filter(|_| self.copy.counts() && self.tolerated_losses > 0)
+    }
+
     /// The part of this node's heartbeat for `--sync-replicas`.
     pub(crate) fn state(&self, facts: &Facts) -> SyncState {
         if facts.settings.sync_replicas == 0 {
@@ -636,12 +674,19 @@ impl SyncReplicas {
             .and_then(|stored| stored.sync)
             .map_or(0, |stored| stored.tolerated_losses)
             .max(facts.volume.recorded_tolerated_losses());
+        let in_redis = facts.local_metadata().map_or(Epoch(0), |stored| stored.epoch);
+        // Until the record is withdrawn, the copy is neither lost nor part of any epoch.
+        let (copy, stored_epoch) =
+            match !self.copy.counts() && recorded_count::may_be_on_disk(facts) {
+                true => (CopyCount::Counts, Epoch(0)),
+                false => (self.copy, in_redis.min(facts.counts_until().unwrap_or(Epoch::MAX))),
+            };
         SyncState {
             replicas: facts.settings.sync_replicas,
             tolerated_losses: self.tolerated_losses.max(stored),
             required_copies: self.required_copies,
-            copy: self.copy,
-            stored_epoch: facts.local_metadata().map_or(Epoch(0), |stored| stored.epoch),
+            copy,
+            stored_epoch,
         }
     }
 
@@ -731,8 +776,21 @@ fn copy_shortage(facts: &Facts, participants: &[Participant]) -> Option<CopyShor
     {
         return None;
     }
+    let running = participants.iter().filter(|it| it.is_valid && !it.is_stored);
+    member_lists(facts)
+        .find_map(|list| shortage_in(facts, list.data_members(), running.clone()))?;
+    shortage_with_records(facts, participants)
+}
+
+/// The shortage of copies if stored ones are relied on. Their writes may be older than a change of
+/// `--members`, so the lists in the records apply too (rule 9.4).
+fn shortage_with_records(facts: &Facts, participants: &[Participant]) -> Option<CopyShortage> {
     let valid = participants.iter().filter(|it| it.is_valid);
-    member_lists(facts).find_map(|list| shortage_in(facts, list.data_members(), valid.clone()))
+    let mut recorded =
+        facts.recorded_member_lists().filter(|_| !ablated!(facts, sync_own_list_only));
+    let listed =
+        member_lists(facts).find_map(|list| shortage_in(facts, list.data_members(), valid.clone()));
+    listed.or_else(|| recorded.find_map(|list| shortage_in(facts, list.iter(), valid.clone())))
 }
 
 /// The shortage of copies by one list of data members.
@@ -940,8 +998,13 @@ fn to_participant(facts: &Facts, node: NodeId, copy: Option<DataCopy>) -> Option
     Some(Participant {
         membership: &heartbeat.membership,
         is_valid: quorum::is_valid_by_name(facts, node, heartbeat),
-        copy_counts: sync.replicas > 0 && sync.copy.counts() && same_run && copy.is_complete(),
-        tolerated_losses: sync.tolerated_losses,
+        // A node that still withdraws the count of its record reports no stored epoch.
+        copy_counts: sync.stored_epoch > Epoch(0)
+            && sync.copy.counts()
+            && same_run
+            && copy.is_complete(),
+        is_stored: copy.stored.is_some(),
+        tolerated_losses: sync.tolerated_losses.min(sync.replicas),
     })
 }
 

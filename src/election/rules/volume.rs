@@ -83,7 +83,12 @@ impl Recorder {
         let copy = facts.local.responsive_copy().filter(|_| !facts.is_restoring());
         let copy = copy.filter(|it| it.is_complete() && it.is_running() && !it.info.syncing)?;
         let written = facts.volume.record().map(|it| (it.position, it.was_master));
-        let (position, was_master) = match (self.position_to_record(facts, &copy), written) {
+        // A record begins to count with the position of the copy itself, which covers all writes that
+        // this node has confirmed without a record.
+        let counts_until = sync.epoch_to_record(facts);
+        let has_counted = facts.volume.record().is_some_and(|it| it.counts_until.is_some());
+        let new = self.position_to_record(facts, &copy, counts_until.is_some() && !has_counted);
+        let (position, was_master) = match (new, written) {
             (Some((new, _)), Some(old)) if new.lineage == old.0.lineage && !covers(new, old.0) => {
                 old
             }
@@ -97,12 +102,18 @@ impl Recorder {
             tolerated_losses: sync.tolerated_losses(),
             members: facts.membership.data_members().cloned().collect(),
             writes: facts.write_level(),
+            counts_until: counts_until.filter(|_| has_counted || new.is_some()),
         })
     }
 
     /// The position that this node may record now, and whether its Redis is the master (rules 9.2,
     /// 9.8).
-    fn position_to_record(&mut self, facts: &Facts, copy: &DataCopy) -> Option<(Position, bool)> {
+    fn position_to_record(
+        &mut self,
+        facts: &Facts,
+        copy: &DataCopy,
+        begins_to_count: bool,
+    ) -> Option<(Position, bool)> {
         let last = facts.role.last_leadership()?;
         self.markers.retain(|(marker, replid, _)| {
             marker.epoch == last.epoch && *replid == copy.info.replid
@@ -110,7 +121,8 @@ impl Recorder {
         let marked = self.markers.iter().map(|(_, _, offset)| *offset).max();
         let is_master = copy.info.run_id == last.master.run_id && !copy.info.is_attached();
         let is_replica = copy.is_attached_to(&last.master);
-        let goes_first = marked.is_some() || ablated!(facts, volume_replica_records_first);
+        let goes_first =
+            marked.is_some() || begins_to_count || ablated!(facts, volume_replica_records_first);
         if is_master || (is_replica && goes_first) {
             let own = position_of(copy, last.epoch)?;
             return Some((

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant, SystemTime};
 pub use aof::AOF_SETTINGS;
 use aof::{Aof, AofFiles, with_path};
 use hive_election_api::{
-    Input, Record, ReplId, RunId, Version, VolumeInput, VolumeOrder, VolumeResult,
+    Epoch, Input, Record, ReplId, RunId, Version, VolumeInput, VolumeOrder, VolumeResult,
 };
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
@@ -207,6 +207,11 @@ impl VolumeTask {
         let run = run.ok_or(NotDone::Postponed("Redis has restarted"))?;
         match order {
             VolumeOrder::Write(record) => self.write_and_count(&run, record).await,
+            VolumeOrder::CountUntil(epoch) => {
+                let result =
+                    self.on_disk(move |disk| disk.count_until(epoch)).await.map_err(NotDone::from);
+                result.inspect_err(|reason| self.count_failure(reason))
+            }
             VolumeOrder::Void => {
                 let result = self.on_disk(Disk::erase_record).await.map_err(NotDone::from);
                 result.inspect_err(|reason| self.count_failure(reason))
@@ -591,6 +596,15 @@ impl Disk {
         aof.sync(&entry.files, &self.synced)?;
         self.synced.clone_from(&entry.files);
         self.record_file()?.write(entry)
+    }
+
+    fn count_until(&mut self, epoch: Option<Epoch>) -> io::Result<()> {
+        let file = self.record_file()?;
+        let Some(mut entry) = file.contents.entry.clone() else { return file.erase() };
+        entry.record.counts_until = entry.record.counts_until.and(epoch);
+        // If one slot is damaged later, the other must not bring the earlier count back.
+        file.write(entry.clone())?;
+        file.write(entry)
     }
 
     fn erase_record(&mut self) -> io::Result<()> {

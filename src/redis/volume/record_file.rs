@@ -157,6 +157,7 @@ fn encode(sequence: u64, entry: Option<&Entry>) -> String {
             tolerated_losses,
             members,
             writes,
+            counts_until,
         } = record;
         let Position { lineage, replid, term, offset, epoch } = position;
         let _ = write!(
@@ -181,6 +182,9 @@ fn encode(sequence: u64, entry: Option<&Entry>) -> String {
             WriteLevel::Written => "",
             WriteLevel::Confirmed => "writes confirmed\n",
         };
+        if let Some(epoch) = counts_until {
+            let _ = writeln!(text, "counts-until {epoch}");
+        }
     }
     let checksum = checksum_line(text.as_bytes());
     text + &checksum
@@ -223,6 +227,7 @@ fn decode(text: &str) -> Option<Contents> {
             Some("confirmed") => WriteLevel::Confirmed,
             _ => WriteLevel::Written,
         },
+        counts_until: field("counts-until").and_then(epoch),
     };
     let files = all("file").map(file).collect::<Option<_>>()?;
     let files = AofFiles { base_number: field("base")?.parse().ok()?, files };
@@ -247,6 +252,7 @@ mod tests {
             tolerated_losses: 0,
             members: vec!["a".to_owned(), "b".to_owned()],
             writes: WriteLevel::Written,
+            counts_until: None,
         };
         Entry { record, files: AofFiles { base_number: 3, files: vec![("x.rdb".to_owned(), 90)] } }
     }
@@ -271,10 +277,15 @@ mod tests {
     }
 
     #[test]
-    fn the_level_of_writes_only_adds_a_line() {
+    fn the_level_of_writes_and_the_count_only_add_lines() {
         let earlier = encode(4, Some(&entry(500)));
-        for writes in [WriteLevel::Unwritten, WriteLevel::Confirmed] {
-            let entry = Entry { record: Record { writes, ..entry(500).record }, ..entry(500) };
+        for (writes, counts_until) in
+            [(WriteLevel::Unwritten, None), (WriteLevel::Confirmed, Some(Epoch(32)))]
+        {
+            let entry = Entry {
+                record: Record { writes, counts_until, ..entry(500).record },
+                ..entry(500)
+            };
             let text = encode(4, Some(&entry));
             assert!(text.starts_with(checked_text(earlier.as_bytes()).unwrap()), "{text}");
             assert_eq!(decode(&text).unwrap().entry, Some(entry));

@@ -290,6 +290,7 @@ impl From<ShardRecord> for Record {
             site_takeovers: 0,
             last_write: Term::default(),
             tolerated_losses: 0,
+            counts_until: None,
             members: Vec::new(),
             writes: WriteLevel::Written,
         }

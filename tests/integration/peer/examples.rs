@@ -304,6 +304,8 @@ fn starting_heartbeat() -> Heartbeat {
         handover: None,
         volume: None,
         data_set: None,
+        counts_stored_copies: false,
+        started_from: None,
     }
 }
 
@@ -397,6 +399,14 @@ fn leader_heartbeat() -> Heartbeat {
             }),
             members: vec!["redis-0".into(), "redis-1".into()],
             start_without: vec!["redis-1".into()],
+        }),
+        counts_stored_copies: true,
+        started_from: Some(hive_election::Position {
+            lineage: HexId([0x78; 20]),
+            replid: HexId([0x7b; 20]),
+            term: Term::from_number(3),
+            offset: 2_048,
+            epoch: Epoch(4),
         }),
         data_set: Some(hive_election::DataSetState {
             writes: hive_election::WriteLevel::Confirmed,

@@ -158,16 +158,12 @@ impl FrameGenerator {
                 }),
                 recorded: it.bool(),
                 master_records: it.bool(),
-                announced: it.option(|it| hive_election::Position {
-                    lineage: it.id(),
-                    replid: it.id(),
-                    term: it.term(),
-                    offset: it.u64(),
-                    epoch: it.epoch(),
-                }),
+                announced: it.option(Self::position),
                 members: it.list(8, Self::text),
                 start_without: it.list(8, Self::text),
             }),
+            counts_stored_copies: self.bool(),
+            started_from: self.option(Self::position),
             data_set: self.option(|it| {
                 use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
                 let writes = [Unwritten, Written, Confirmed][it.u32() as usize % 3];
@@ -319,6 +315,16 @@ impl FrameGenerator {
 
     fn term(&mut self) -> Term {
         Term::from_number(self.below(u64::MAX))
+    }
+
+    fn position(&mut self) -> Position {
+        Position {
+            lineage: self.id(),
+            replid: self.id(),
+            term: self.term(),
+            offset: self.u64(),
+            epoch: self.epoch(),
+        }
     }
 
     fn epoch(&mut self) -> Epoch {

@@ -53,6 +53,8 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         handover: None,
         volume: None,
         data_set: None,
+        counts_stored_copies: false,
+        started_from: None,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),

@@ -69,6 +69,8 @@ pub struct Host {
     /// The length of this host's `--members`, which lists the first hosts: A, B, C and so on.
     pub members: usize,
     pub sync_replicas: u32,
+    /// `--wait-for-all-volumes`. To its peers, a node of protocol 1.10 looks the same.
+    pub waits_for_all_volumes: bool,
     /// Its sidecar cannot store metadata, such as the term of the copy, in Redis.
     pub rejects_metadata: bool,
     /// The index of the host whose letter (A, B, ...) is this host's `--member-name`. It is this
@@ -135,6 +137,7 @@ impl World {
             quorum: self.config.quorum,
             members: self.config.members,
             sync_replicas: self.config.sync_replicas,
+            waits_for_all_volumes: false,
             rejects_metadata: false,
             name_index: number,
             old_version: false,

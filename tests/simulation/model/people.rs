@@ -45,6 +45,7 @@ impl World {
             last_write: term,
             members: members.iter().map(|name| (*name).to_owned()).collect(),
             writes: WriteLevel::Confirmed,
+            counts_until: Some(Epoch(term.epoch.0 + 20)),
         };
         SimVolume::with_copy(data, record)
     }
@@ -161,9 +162,12 @@ impl World {
                 self.inject_fault(rng.pick(&[Fault::Switchover, Fault::TotalPowerCut]), false, rng);
                 self.run_for(rng.between(0, 2 * SEC));
                 if self.await_sound_volumes() {
+                    // As the manual says, the flag comes before the snapshot.
+                    self.hosts[host].waits_for_all_volumes = true;
                     self.restart_with_volumes(&[host], rng, |w| {
                         drop(w.replace_volume(host, snapshot))
                     });
+                    self.hosts[host].waits_for_all_volumes = !self.await_sound_volumes();
                 }
             }
             Fault::SwappedVolumes => {
@@ -179,7 +183,7 @@ impl World {
         }
     }
 
-    fn await_sound_volumes(&mut self) -> bool {
+    pub(crate) fn await_sound_volumes(&mut self) -> bool {
         let is_sound = |w: &World| {
             let has_copy = |host: usize| w.is_recorded(host) && !w.is_receiver(host);
             w.copies_equal()

@@ -254,6 +254,7 @@ impl World {
             has_rescue_dir: self.config.rescue,
             has_restore_source: self.config.restores,
             persistence: self.config.persistence.is_some() && !self.hosts[host].witness,
+            waits_for_all_volumes: self.hosts[host].waits_for_all_volumes,
             is_standby_site: self.config.standby_site,
             seed: self.rng.next_u64(),
         }

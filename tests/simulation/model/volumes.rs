@@ -199,6 +199,13 @@ impl World {
                 }
                 VolumeResult::Done
             }
+            VolumeOrder::CountUntil(epoch) => {
+                volume
+                    .record
+                    .iter_mut()
+                    .for_each(|it| it.counts_until = it.counts_until.and(*epoch));
+                VolumeResult::Done
+            }
             VolumeOrder::Void => {
                 volume.record = None;
                 VolumeResult::Done
@@ -283,7 +290,7 @@ impl World {
         self.start_all(rng.between(1, 2 * SEC));
     }
 
-    fn shuffled_hosts(&mut self) -> Vec<usize> {
+    pub(crate) fn shuffled_hosts(&mut self) -> Vec<usize> {
         let mut hosts = self.own_hosts();
         for end in (1..hosts.len()).rev() {
             hosts.swap(end, self.rng.below(end + 1));
