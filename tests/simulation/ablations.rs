@@ -60,7 +60,7 @@ fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation
 
 /// Asserts that a scenario passes with every seed, and fails with at least one seed once `ablate`
 /// has changed the settings.
-fn assert_caught_by_scenario(
+pub(crate) fn assert_caught_by_scenario(
     hosts: usize,
     configure: fn(&mut SimConfig),
     ablate: fn(&mut SimConfig),

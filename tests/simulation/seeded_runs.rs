@@ -75,6 +75,8 @@ plans! {
     volumes_seeds: "volumes", volumes, 8;
     /// With `--sync-replicas` and `appendfsync always`, power cuts lose no acknowledged write.
     durable_volumes_seeds: "durable-volumes", durable_volumes, 8;
+    /// A quorum of volumes serves and loses nothing, whenever the power fails.
+    volume_quorum_seeds: "volume-quorum", volume_quorum, 5;
     /// Clean stops, and the end of all processes at once, lose no write.
     clean_stops_seeds: "clean-stops", clean_stops, 4;
     /// Wrong volumes and `start-without` erase no acknowledged write.

@@ -262,3 +262,31 @@ fn the_list_is_in_force_exactly_while_all_nodes_have_it() {
         w.assert_converges_without_loss(5 * SEC);
     });
 }
+
+/// A rollback from five members to three has reached B and C, and is then undone. Kubernetes replaces
+/// neither of them before D and E are ready.
+#[test]
+fn going_back_to_the_last_working_members_ends_the_outage() {
+    let five = |config: &mut SimConfig| {
+        super::one_sync_replica(config);
+        (config.members, config.quorum) = (5, 3);
+        config.persistence =
+            config.seed.is_multiple_of(2).then_some(hive_simulation::volumes::Fsync::Always);
+    };
+    run_scenario(5, five, |w| {
+        w.hosts[A].priority = 1;
+        w.start_sync_hive();
+        assert!(w.await_write(A, SEC));
+        w.run_for(SEC);
+        [B, C, D, E].into_iter().for_each(|host| w.crash_node(host));
+        [B, C].into_iter().for_each(|host| w.restart_with(host, 2, 3));
+        assert!(!w.await_write(A, 40 * SEC) && w.leader_count() == 0);
+        w.start_hosts(&[D, E]);
+        assert!(w.await_write(A, 10 * SEC), "the outage has not ended");
+        for host in [C, B] {
+            w.restart_with(host, 3, 5);
+            w.run_for(3 * SEC);
+        }
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}

@@ -14,7 +14,7 @@ use super::volumes::{
 
 const LATE_TERM: Term = Term { data_version: 0, epoch: Epoch(40) };
 
-fn standby_site(config: &mut SimConfig) {
+pub(super) fn standby_site(config: &mut SimConfig) {
     durable_volumes(config);
     config.standby_site = true;
 }
@@ -304,13 +304,13 @@ fn volumes_without_a_record_wait_until_a_person_names_all_but_the_newest() {
     });
 }
 
-fn is_promoted(w: &World) -> bool {
+pub(super) fn is_promoted(w: &World) -> bool {
     let mut sidecars = w.hosts.iter().filter_map(|host| host.sidecar.as_ref());
     sidecars.any(|it| it.election.operation_view().master.is_some_and(|it| has_own_data(&it)))
 }
 
 /// Starts a standby site, and returns the host with the copy of the first site.
-fn start_standby_site(w: &mut World) -> usize {
+pub(super) fn start_standby_site(w: &mut World) -> usize {
     w.start_all(50 * MS);
     expect_recorded(w);
     w.make_standby_site();

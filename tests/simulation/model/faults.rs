@@ -78,6 +78,14 @@ pub enum Fault {
     StartWithout,
     /// The power fails during or right after a restore or an import.
     OutageAtOperation,
+    /// The power fails, and only a quorum returns.
+    OutageOfMinority,
+    /// The same at a step of an election, several times.
+    OutageInVote,
+    /// The same with a change of `--members` or `--sync-replicas`.
+    OutageWithOtherSettings,
+    /// All but a quorum vanish, and one of the others restarts.
+    RestartBesideDeadMember,
 }
 
 impl Fault {
@@ -196,6 +204,16 @@ impl FaultMix {
             (Fault::TotalPowerCut, 25),
             (Fault::FailingVolume, 5),
             (Fault::SlowVolume, 5),
+        ])
+    }
+
+    /// This mix with the faults that only a quorum of volumes outlasts.
+    pub fn with_missing_members(self) -> FaultMix {
+        self.with(&[
+            (Fault::OutageOfMinority, 60),
+            (Fault::OutageInVote, 80),
+            (Fault::OutageWithOtherSettings, 40),
+            (Fault::RestartBesideDeadMember, 60),
         ])
     }
 
@@ -390,6 +408,10 @@ impl World {
             | Fault::SwappedVolumes
             | Fault::StartWithout
             | Fault::OutageAtOperation => self.inject_act(fault, rng),
+            Fault::OutageOfMinority
+            | Fault::OutageInVote
+            | Fault::OutageWithOtherSettings
+            | Fault::RestartBesideDeadMember => self.inject_outage(fault, rng),
             Fault::Restore => self.inject_restore(rng),
             Fault::Import => self.inject_import(rng),
             _ => {}

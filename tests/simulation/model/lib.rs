@@ -24,6 +24,7 @@ pub mod lasting_faults;
 pub mod network;
 pub mod operations;
 pub mod orders;
+pub mod outages;
 pub mod people;
 pub mod queries;
 pub mod redis;

@@ -487,6 +487,11 @@ impl World {
         }
     }
 
+    /// Whether an operation runs, or a standby site will start one.
+    pub(crate) fn has_operations(&self) -> bool {
+        self.operations.is_standby || self.operations.all.iter().any(|it| it.result().is_none())
+    }
+
     /// How many restores and imports have succeeded.
     pub(crate) fn successful_operations(&self) -> usize {
         self.operations.all.iter().filter(|it| it.has_succeeded()).count()

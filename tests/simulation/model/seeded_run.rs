@@ -146,6 +146,16 @@ impl FaultPlan {
         FaultPlan { mix, people: true, duration: (15 * SEC, 25 * SEC), ..plan }
     }
 
+    /// The same, and a quorum of volumes is enough to serve (INV-57).
+    pub fn volume_quorum() -> FaultPlan {
+        let plan = FaultPlan::durable_volumes();
+        FaultPlan {
+            mix: plan.mix.clone().with_missing_members(),
+            duration: (20 * SEC, 60 * SEC),
+            ..plan
+        }
+    }
+
     /// With volumes, neither a clean stop nor the end of all processes at once may lose a write.
     pub fn clean_stops() -> FaultPlan {
         let mix = FaultMix::new(&[
