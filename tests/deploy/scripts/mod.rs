@@ -8,6 +8,7 @@ mod documented_commands;
 mod helm_test;
 mod liveness_probe;
 mod replay;
+mod rollback_check;
 mod secret_rotation;
 mod start_redis;
 mod stop_order;

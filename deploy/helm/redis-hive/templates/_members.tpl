@@ -34,3 +34,10 @@ count for each other if their lists differ by one member, and a pod may only go 
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* "true" if a hook makes that check before a rollback to this revision. After a plain `helm template`, kubectl would
+create the hook's pod. Without a list, the members at other sites would look like pods that the rollback deletes. */}}
+{{- define "redis-hive.checksRollback" -}}
+{{- $knowsNodes := or (include "redis-hive.members" .) (not (or .Values.sites.peers .Values.sites.services)) -}}
+{{- if and $knowsNodes (eq (include "redis-hive.kind" .) "StatefulSet") (.Capabilities.APIVersions.Has "v1/Pod") }}true{{ end -}}
+{{- end -}}

@@ -85,7 +85,7 @@ app.kubernetes.io/part-of: redis-hive
 app.kubernetes.io/component: test
 {{- end -}}
 
-{{/* The labels of the pod that checks the hive before an upgrade. No Service selects it either. */}}
+{{/* The labels of the pods that check the hive before an upgrade or a rollback. No Service selects them either. */}}
 {{- define "redis-hive.upgradeCheckLabels" -}}
 app.kubernetes.io/name: {{ default .Chart.Name .Values.nameOverride | trunc 57 }}-check
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

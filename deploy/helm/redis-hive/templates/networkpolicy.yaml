@@ -55,8 +55,8 @@ spec:
       ports:
         {{- include "redis-hive.tcp" (list 6379 6380 6381) | nindent 8 }}
     {{- end }}
-    {{- if $.Values.upgradeCheck.enabled }}
-    # The check before an upgrade.
+    {{- if or $.Values.upgradeCheck.enabled (include "redis-hive.checksRollback" $) }}
+    # The checks before an upgrade or a rollback.
     - from:
         - podSelector:
             matchLabels:

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::checkout::read_file;
 use crate::helm::{
-    KUBE_VERSION, RELEASE, chart_objects, example_values, helm_binaries, newest_helm, render_chart,
-    try_render_release,
+    KUBE_VERSION, RELEASE, chart_dir, chart_objects, example_values, helm_binaries, newest_helm,
+    render_chart, template, try_render_release,
 };
 use crate::kustomize;
 use crate::kustomize::{Rendered, applied_overlays};
@@ -115,10 +115,13 @@ fn diff_objects(one: &[Value], other: &[Value]) -> Vec<String> {
     found
 }
 
-/// The chart's objects for an overlay, without those of `helm test`.
-fn objects_for(helm: &std::path::Path, overlay: &str) -> Vec<Value> {
+/// The chart's objects for an overlay, without those of `helm test` and `helm rollback`.
+fn objects_for(helm: &std::path::Path, overlay: &str, more_values: &str) -> Vec<Value> {
     let kubernetes = if overlay.ends_with("old-clusters") { "1.25.0" } else { KUBE_VERSION };
-    chart_objects(helm, &(values_for(overlay) + "\ntest: {enabled: false}\n"), kubernetes)
+    let values = values_for(overlay) + more_values + "\ntest: {enabled: false}\n";
+    let args = [RELEASE, "-n", "default", "--kube-version", kubernetes];
+    let manifests = template(helm, &chart_dir(), &args, &values).expect("valid values");
+    parse_yaml(&manifests).expect("tests/tools installs PyYAML with Helm")
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn the_chart_renders_what_kustomize_renders() {
     let Some(helm) = newest_helm() else { return };
     let Some(applied) = applied_overlays() else { return };
     for Rendered { name, objects, .. } in applied {
-        let found = diff_objects(objects, &objects_for(&helm, name));
+        let found = diff_objects(objects, &objects_for(&helm, name, ""));
         assert_eq!(found, [""; 0], "{name}");
     }
 }
@@ -165,9 +168,9 @@ fn components_reach_the_witness_too() {
         return;
     };
     let more = "\nsentinel: {enabled: true}\nmonitoring: {scrapeAnnotations: true}\ntls: {enabled: true}\n\
-                applicationProxies: {enabled: true, secret: redis-hive-client}\ntest: {enabled: false}\n";
+                applicationProxies: {enabled: true, secret: redis-hive-client}";
     for helm in helm_binaries() {
-        let from_helm = chart_objects(&helm, &(values_for(overlay) + more), KUBE_VERSION);
+        let from_helm = objects_for(&helm, overlay, more);
         assert_eq!(diff_objects(&from_kustomize, &from_helm), [""; 0], "{}", helm.display());
     }
 }
@@ -194,7 +197,7 @@ fn the_chart_renders_the_same_scripts() {
         let Some(rendered) = kustomize::overlay(overlay) else { return };
         let original = &config_map(&rendered.objects, "redis-hive")[script];
         for helm in helm_binaries() {
-            let from_helm = objects_for(&helm, overlay);
+            let from_helm = objects_for(&helm, overlay, "");
             assert_eq!(&config_map(&from_helm, "redis-hive")[script], original, "{script}");
         }
     }

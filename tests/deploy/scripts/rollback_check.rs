@@ -1,0 +1,122 @@
+//! The hook that runs before `helm rollback`, as the chart renders it, against nodes that report
+//! their members.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Command;
+
+use hive_status::{MembersStatus, Status};
+use hive_test_support::files::temp_dir;
+use hive_test_support::prerequisites::has_program;
+use hive_test_support::process::{combined_output, run_command, run_for_stdout};
+use serde_json::{Value, json};
+
+use crate::helm::{KUBE_VERSION, chart_objects, newest_helm};
+use crate::objects::{as_slice, expect_str, of_kind};
+
+const THREE: &str = "quorum: 2";
+const FOUR: &str = "{quorum: 3, replicas: 4}";
+const FIVE: &str = "{quorum: 3, replicas: 5}";
+
+/// Answers one request as a node whose members have these suffixes. Returns its address.
+fn start_node(members: &str, has_leader: bool) -> String {
+    let example = include_str!("../../support/status.json");
+    let mut status: Status = serde_json::from_str(example).expect("the example is a status");
+    let listed: Vec<_> = members.split_whitespace().map(|it| format!("redis-hive-{it}")).collect();
+    let name = "redis-hive-0".to_owned();
+    status.members =
+        (!listed.is_empty()).then_some(MembersStatus { name, listed, counted: 3, in_force: true });
+    status.leader = status.leader.filter(|_| has_leader);
+    let body = serde_json::to_string_pretty(&status).expect("JSON");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("a local address").to_string();
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("a client");
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+        assert!(request[0].starts_with("GET /status HTTP/1."), "{request:?}");
+        write!(stream, "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    });
+    address
+}
+
+/// Runs the hook of the revision with these values. `client` is the image's program for HTTP.
+fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool> {
+    let objects = chart_objects(&newest_helm()?, values, KUBE_VERSION);
+    let container = &hook(&objects)["spec"]["containers"][0];
+    let programs = temp_dir();
+    for program in [client, "timeout", "cat", "tr", "sed", "wc"] {
+        let link = format!("ln -s \"$(command -v {program})\" {}", programs.display());
+        run_for_stdout(Command::new("/bin/sh").args(["-c", &link]), b"");
+    }
+    let words: Vec<_> = as_slice(&container["command"]).iter().map(expect_str).collect();
+    let variables = as_slice(&container["env"]).iter();
+    let mut script = Command::new(words[0]);
+    script.args(&words[1..]).env_clear().env("PATH", &programs);
+    script.envs(variables.map(|it| (expect_str(&it["name"]), expect_str(&it["value"]))));
+    let output = run_command(script.env("NODES", nodes.join(" ")), b"");
+    let text = combined_output(&output);
+    assert_eq!(text.contains("would have no leader"), !output.status.success(), "{text}");
+    Some(output.status.success())
+}
+
+fn hook(objects: &[Value]) -> &Value {
+    let is_hook = |pod: &&Value| pod["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback";
+    of_kind(objects, "Pod").find(is_hook).expect("the hook")
+}
+
+#[test]
+fn a_rollback_changes_the_members_only_as_an_upgrade_may() {
+    let witness = "{quorum: 2, replicas: 2, witness: {enabled: true}}";
+    let shrinking = "{quorum: 2, replicas: 4, \
+                     sites: {members: [redis-hive-0, redis-hive-1, redis-hive-2]}}";
+    let cases: &[(&[&str], bool, &str, bool)] = &[
+        (&["0 1 2"], true, THREE, true),
+        (&["0 1 2 3 4"], true, THREE, false),
+        (&["0 1 2 3"], true, THREE, false),
+        (&["0 1 2 3"], true, shrinking, true),
+        (&["0 1 2"], true, FOUR, true),
+        (&["0 1 2"], true, FIVE, false),
+        (&["0 1 2"], true, witness, false),
+        (&["0 1 witness-0"], true, witness, true),
+        (&["0 1 witness-0"], true, THREE, false),
+        // A quorum is switched off or on.
+        (&["0 1 2"], true, "kind: StatefulSet", true),
+        (&["0 1 2"], true, "{kind: StatefulSet, replicas: 1}", false),
+        (&[""], true, FIVE, true),
+        // A rollout is not complete, or has stopped the hive.
+        (&["0 1 2 3", "0 1 2"], true, THREE, true),
+        (&["0 1 2 3", "0 1 2"], true, FIVE, false),
+        (&["0 1 2"], false, FIVE, true),
+    ];
+    for client in ["wget", "bash"].into_iter().filter(|client| has_program(client)) {
+        for (running, has_leader, values, expected) in cases {
+            let nodes: Vec<_> = running.iter().map(|it| start_node(it, *has_leader)).collect();
+            let Some(allowed) = allows_rollback(client, values, &nodes) else { return };
+            assert_eq!(allowed, *expected, "{client}: from {running:?} to {values}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_does_not_answer_neither_stops_nor_skips_the_check() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = listener.local_addr().expect("a local address").to_string();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    let Some(alone) = allows_rollback("bash", THREE, std::slice::from_ref(&silent)) else { return };
+    assert!(alone);
+    let nodes = [silent, start_node("0 1 2 3", true)];
+    assert_eq!(allows_rollback("bash", THREE, &nodes), Some(false));
+}
+
+#[test]
+fn the_network_policy_admits_the_hook() {
+    let Some(helm) = newest_helm() else { return };
+    let objects = chart_objects(&helm, THREE, KUBE_VERSION);
+    let policy = of_kind(&objects, "NetworkPolicy").next().expect("a policy");
+    let rule = json!({
+        "from": [{"podSelector": {"matchLabels": hook(&objects)["metadata"]["labels"]}}],
+        "ports": [{"protocol": "TCP", "port": 6391}],
+    });
+    assert!(as_slice(&policy["spec"]["ingress"]).contains(&rule), "{policy}");
+}
