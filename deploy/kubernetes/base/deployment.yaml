@@ -73,12 +73,14 @@ spec:
             - name: tcp-redis
               containerPort: 6379
               protocol: TCP
-          # Its port only: the sidecar, which makes it current, starts after this.
+          # Its port only: the sidecar, which makes it current, starts after this. A pod that was deleted by force may use
+          # the volume until its grace period ends. The script waits for that, and a restart would only add a back-off.
           startupProbe:
             tcpSocket:
               port: tcp-redis
             periodSeconds: 1
-            failureThreshold: 60
+            failureThreshold: 660
+            terminationGracePeriodSeconds: 5
           # The sidecar watches Redis, and only a restart helps one that hangs: it has not answered anything for five
           # minutes. An error is an answer, and so is a closed connection: then this command ends in time.
           livenessProbe:

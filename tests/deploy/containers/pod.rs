@@ -320,11 +320,9 @@ impl<'a> Pod<'a> {
         items.map(|item| (expect_str(&item["path"]), content(item), mode(source))).collect()
     }
 
-    /// Waits for the startup probe, for as long as its settings allow.
+    /// Waits for the startup probe. Its own limit is longer, for a volume that is still in use.
     fn await_startup(&self, container: &Value) {
-        let probe = &container["startupProbe"];
-        let number = |name: &str| probe[name].as_u64().expect("a number");
-        let limit = Duration::from_secs(number("periodSeconds") * number("failureThreshold"));
+        let (probe, limit) = (&container["startupProbe"], Duration::from_secs(60));
         let description = format!("{} starts", container["name"]);
         let started = wait::try_within(&description, limit, || self.probe(probe));
         started.unwrap_or_else(|message| panic!("{message}\n{}", self.log()));

@@ -8,6 +8,8 @@
 # TLS_NAME           the name in the certificates
 # TRIES              how often, once a second, each of the two is tried
 set -eu
+# As the first process of a container, a shell ignores these signals unless it has a trap.
+trap 'exit 1' TERM INT
 
 key="redis-hive-test:$(hostname):$$"
 

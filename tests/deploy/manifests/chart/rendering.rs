@@ -39,6 +39,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         (DATA_POD_SPEC, "/containers/[redis]/restartPolicy", "null"),
         (DATA_POD_SPEC, "/containers/[redis]/lifecycle/preStop/exec/command/1", "\"/etc/redis-hive/wait-for-hive.sh\""),
     ]),
+    ("terminationGracePeriodSeconds: 3600", KUBE_VERSION, &[(DATA_POD_SPEC, "/initContainers/[redis]/startupProbe/failureThreshold", "3660")]),
     ("nativeSidecar: never", KUBE_VERSION, &[(DATA_POD_SPEC, "/initContainers", "null")]),
     ("nativeSidecar: always", "1.28.9", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
     ("{}", "1.26.0", &[("PodDisruptionBudget/redis-hive/spec", "/unhealthyPodEvictionPolicy", "null")]),

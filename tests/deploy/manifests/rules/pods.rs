@@ -56,6 +56,8 @@ pub const POD_RULES: &[Rule] = &[
     Rule { scope: Pod, pointer: "", expect: Satisfies(redis_stops_last), bad_value: r#"{"containers": [{"name": "redis"}]}"#, reason: "the sidecar needs its Redis for the switchover" },
     Rule { scope: Pod, pointer: "", expect: Satisfies(sidecar_knows_the_limit_of_redis), bad_value: r#"{"containers": [{"name": "redis"}, {"name": "sidecar"}]}"#, reason: "Redis reports the machine's memory, not its limit" },
     Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(is_tcp_probe), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}}"#, reason: "Redis refuses PING until the sidecar, which starts later, has synced it" },
+    Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(outlasts_the_grace_period), bad_value: r#"{"periodSeconds": 1, "failureThreshold": 60}"#, reason: "a pod that was deleted by force may hold the lock of the volume that long" },
+    Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a Redis that has not started has nothing to save" },
     Rule { scope: REDIS_CONTAINER, pointer: "/livenessProbe", expect: Satisfies(tolerates_five_minutes), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}, "periodSeconds": 30, "failureThreshold": 3}"#, reason: "a Redis that is busy or loads for minutes holds a copy" },
     Rule { scope: REDIS_CONTAINER, pointer: "/livenessProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a hung Redis ignores SIGTERM" },
     Rule { scope: REDIS_CONTAINER, pointer: "/readinessProbe", expect: Absent, bad_value: r#"{"tcpSocket": {"port": 6379}}"#, reason: "only the sidecar knows whether the copy is in sync" },
@@ -211,6 +213,11 @@ fn tolerates_five_minutes(probe: &Value) -> bool {
 
 fn is_tcp_probe(probe: &Value) -> bool {
     probe["tcpSocket"].is_object() && probe["exec"].is_null() && probe["httpGet"].is_null()
+}
+
+fn outlasts_the_grace_period(probe: &Value) -> bool {
+    let number = |name: &str| probe[name].as_u64().unwrap_or(0);
+    number("periodSeconds") * number("failureThreshold") > 600
 }
 
 fn has_pod_ip(environment: &Value) -> bool {
