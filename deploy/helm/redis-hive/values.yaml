@@ -47,6 +47,9 @@ persistence:
   storageClass: ""
   # -- When Redis writes to the disk: `everysec`, or `always` before it replies. `appendfsync always` in `redis.config` counts too
   appendfsync: everysec
+  # -- After a total outage, wait for every member's volume, also where a quorum of them would do. Set it before you
+  # restore or clone a snapshot of a volume
+  waitForAllVolumes: false
   retention:
     # -- `Retain` keeps the volumes after `helm uninstall`, `Delete` deletes them with the data
     whenDeleted: Retain

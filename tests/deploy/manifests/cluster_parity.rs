@@ -28,6 +28,7 @@ const MISSING_VALUES: &[(&str, &str)] = &[
     ("syncReplicas", "no proxy holds back replies, so there is no durable mode"),
     ("nativeSidecar", "the chart needs Kubernetes 1.29, where Redis always is one"),
     ("progressDeadlineSeconds", "only a Deployment has it"),
+    ("persistence.waitForAllVolumes", "a shard without a running copy always waits for all its volumes"),
     ("witness.", "only masters vote in a cluster"),
     ("sites.", "a cluster has one site"),
     ("auth.enabled", "the sidecars sign their reports with the secret, and each shard has a login for replication"),

@@ -144,6 +144,10 @@
     # Not among the shared settings: an older pod without a volume would read them when its container restarts.
     - name: HIVE_PERSISTENCE
       value: aof
+    {{- if $values.persistence.waitForAllVolumes }}
+    - name: HIVE_WAIT_FOR_ALL_VOLUMES
+      value: "true"
+    {{- end }}
     {{- end }}
     {{- if and $isData $values.backup.enabled }}
     - name: HIVE_BACKUP_DIR

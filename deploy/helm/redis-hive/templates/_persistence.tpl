@@ -63,7 +63,7 @@ new ones. So they only get a warning. */}}
 {{- if eq (include "redis-hive.kind" .) "Deployment" -}}
 {{- fail "persistence.enabled: only the pods of a StatefulSet keep their volumes. Move a running hive first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
 {{- else if not (include "redis-hive.members" .) -}}
-{{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive waits for the volume of every member" -}}
+{{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive compares the volumes of its members" -}}
 {{- end -}}
 {{- if include "redis-hive.volumeIsTooSmall" . -}}
 {{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}

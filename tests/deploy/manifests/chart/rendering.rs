@@ -57,6 +57,15 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_REPLICAS", "\"1\""),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_READS", "\"on\""),
     ]),
+    // An older image does not know the variable, and a witness has no volume.
+    ("{quorum: 2, persistence: {enabled: true}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_WAIT_FOR_ALL_VOLUMES]", "null"),
+        ("ConfigMap/redis-hive-settings/data", "/HIVE_WAIT_FOR_ALL_VOLUMES", "null"),
+    ]),
+    ("{quorum: 2, replicas: 2, witness: {enabled: true}, persistence: {enabled: true, waitForAllVolumes: true}}", KUBE_VERSION, &[
+        ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_WAIT_FOR_ALL_VOLUMES]/value", "\"true\""),
+        ("StatefulSet/redis-hive-witness/spec/template/spec", "/containers/[hive]/env/[HIVE_WAIT_FOR_ALL_VOLUMES]", "null"),
+    ]),
     ("auth: {keys: {viewSecret: look}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_VIEW_SECRET_FILE", "\"/etc/redis-hive-view/view-secret\""),
         (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/2", "null"),
@@ -368,6 +377,8 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("{}", &["--from-file=application-password=redis-password"], &["standby"]),
     ("hive: {settings: {standby-of: 'redis://first'}}", &["import status"], &["helm test"]),
+    ("{quorum: 2, syncReplicas: 1, persistence: {enabled: true}}", &["restore a snapshot"], &[]),
+    ("{quorum: 2, persistence: {enabled: true}}", &[], &["snapshot"]),
     ("exporter: {enabled: true}", &[], &["WARNING", "exporter-passwords"]),
     ("exporter: {enabled: true, passwordsKey: own}", &["own=exporter-passwords"], &["WARNING"]),
     ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),

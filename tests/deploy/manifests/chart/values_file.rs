@@ -202,7 +202,7 @@ fn the_schema_knows_exactly_the_values() {
 #[rustfmt::skip]
 const EXCLUDED_FLAGS: &[&str] = &[
     "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
-    "members", "persistence", "data-dir",
+    "members", "persistence", "data-dir", "wait-for-all-volumes",
     "min-replicas-to-write", "name", "peer", "peer-port", "pod-name",
     "proxy-port", "quorum", "read-port", "redis", "redis-ca", "redis-cert", "redis-key",
     "redis-memory-limit", "redis-password-file", "redis-tls", "redis-tls-server-name",
