@@ -3,8 +3,8 @@
 Usage: `app.py HOST`, with the password in the variable REDIS_PASSWORD.
 
 `GET /report` returns the number of writes, the errors by their text, and the longest time without
-an acknowledged write, all since the last report. `GET /check` returns how many of all acknowledged
-writes are missing.
+an acknowledged write and its end, all since the last report. `GET /check` returns how many of all
+acknowledged writes are missing.
 """
 
 import json
@@ -53,7 +53,9 @@ class Writer(Thread):
         self.clear()
 
     def clear(self) -> None:
-        self.writes, self.gap, self.errors = 0, 0.0, Counter[str]()
+        self.writes, self.errors = 0, Counter[str]()
+        # Its length, and its end as Unix time.
+        self.gap = (0.0, 0.0)
 
     def run(self) -> None:
         client = connect()
@@ -65,7 +67,7 @@ class Writer(Thread):
                 error = f"{type(raised).__name__}: {raised}"
             with self.lock:
                 now = time.monotonic()
-                self.gap = max(self.gap, now - self.last_ack_at)
+                self.gap = max(self.gap, (now - self.last_ack_at, time.time()))
                 if error is None:
                     self.last_ack_at = now
                     self.writes += 1
@@ -75,9 +77,9 @@ class Writer(Thread):
                 self.next += 1
             time.sleep(WRITE_INTERVAL)
 
-    def report(self) -> tuple[int, float, Counter[str]]:
+    def report(self) -> tuple[int, tuple[float, float], Counter[str]]:
         with self.lock:
-            found = self.writes, max(self.gap, time.monotonic() - self.last_ack_at), self.errors
+            found = self.writes, max(self.gap, (time.monotonic() - self.last_ack_at, time.time())), self.errors
             self.clear()
         return found
 
@@ -102,7 +104,8 @@ class Handler(BaseHTTPRequestHandler):
             errors = sum((errors for _, _, errors in reports), Counter[str]())
             response = {
                 "writes": sum(writes for writes, _, _ in reports),
-                "gap": max(gap for _, gap, _ in reports),
+                "gap": max(length for _, (length, _), _ in reports),
+                "gap_end": max(end for _, (_, end), _ in reports),
                 "errors": errors,
             }
         body = json.dumps(response).encode()

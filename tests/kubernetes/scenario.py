@@ -17,6 +17,7 @@ import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 
@@ -28,6 +29,7 @@ from redis.retry import Retry
 ROOT = Path(__file__).resolve().parents[2]
 CHART = str(ROOT / "deploy/helm/redis-hive")
 DURABLE = f"--values={CHART}/examples/durable.yaml"
+PERSISTENT = f"--values={CHART}/examples/persistent.yaml"
 VOLUMES_PAGE = "docs/operate/volumes-kubernetes.md"
 INSTALL_PAGE = "docs/start/install.md"
 RESTORE_PAGE = "docs/operate/restore.md"
@@ -38,6 +40,10 @@ TIMEOUT = 600
 # The longest time without a write in a planned change, in seconds. Clients time out after 1 s, so
 # an outage shows here and not as a refusal.
 MAX_GAP = 5
+# The longest time from a full sync on disk until writes resume, in seconds.
+MAX_RESUME = 5
+# How long a hive without a running copy waits for its last volume, in seconds.
+VOLUME_WAIT = 30
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -113,6 +119,22 @@ def status() -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
 
 
+def status_text(pod: str) -> str:
+    """The output of `status` in this pod, in one line."""
+    command = ["kubectl", "exec", pod, "--container=hive", "--", "redis-hive", "status"]
+    return " ".join(subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout.split())
+
+
+def nodes_by_pod() -> dict[str, str]:
+    return {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in list_pods(DATA_PODS)}
+
+
+def pod_with_own_node() -> tuple[str, str]:
+    """The names of a pod that shares its node with no other member, and of that node."""
+    nodes = nodes_by_pod()
+    return next((pod, node) for pod, node in nodes.items() if list(nodes.values()).count(node) == 1)
+
+
 def master() -> tuple[str, str]:
     """The names of the master's pod and of its node."""
     pods = list_pods(DATA_PODS)
@@ -145,6 +167,11 @@ def query_apps(path: str, cut_off_node: str | None = None) -> dict[str, dict]:
         except OSError as error:
             sys.exit(f"FAILED: the application on {pod['spec']['nodeName']}: {error}")
     return answers
+
+
+def all_apps_write(cut_off_node: str | None = None) -> bool:
+    """Whether every application has written since its last report."""
+    return all(report["writes"] for report in query_apps("report", cut_off_node).values())
 
 
 def step(name: str, change: Callable[[], str | None], planned: bool = True) -> None:
@@ -203,6 +230,15 @@ def install(*values: str) -> None:
     kubectl("rollout", "status", "daemonset/app", "--namespace=app", f"--timeout={TIMEOUT}s")
 
 
+@contextmanager
+def hive_with_apps(*values: str) -> Iterator[None]:
+    install(*values)
+    yield
+    uninstall()
+    kubectl("delete", "namespace", "app", "shop")
+    kubectl("config", "set-context", "--current", "--namespace=default")
+
+
 def idle() -> None:
     time.sleep(10)
 
@@ -241,7 +277,14 @@ def kill_pods(*arguments: str) -> None:
 
     `kubectl delete pod --force` would give them two seconds, which is enough for a switchover.
     """
-    uids = kubectl("get", "pods", *arguments, "--no-headers", "--output=custom-columns=UID:.metadata.uid").split()
+    kill_processes(pod_uids(*arguments))
+
+
+def pod_uids(*arguments: str) -> list[str]:
+    return kubectl("get", "pods", *arguments, "--no-headers", "--output=custom-columns=UID:.metadata.uid").split()
+
+
+def kill_processes(uids: list[str]) -> None:
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         # A process may end while it is being read.
@@ -285,13 +328,55 @@ def shrink() -> None:
     wait_until("the fourth pod is gone", lambda: len(list_pods(DATA_PODS)) == 3)
 
 
+def refuse_rollback() -> None:
+    """The first revision has three members."""
+    pods = pod_uids(DATA_PODS)
+    refusal_of("helm", "rollback", "redis-hive", "1")
+    if "would have no leader" not in (log := run_documented("docs/operate/upgrade.md", "Undo a change of the members")):
+        sys.exit(f"FAILED: the check before the rollback says: {log}")
+    if pod_uids(DATA_PODS) != pods:
+        sys.exit("FAILED: the refused rollback has changed pods")
+
+
+def roll_back_unchecked_and_forward() -> None:
+    working = str(json.loads(run("helm", "status", "redis-hive", "--output=json"))["version"])
+    run("helm", "rollback", "redis-hive", "1", "--no-hooks")
+    wait_until("three pods are left", lambda: len(list_pods(DATA_PODS)) == 3)
+
+    def names_the_way_out() -> bool:
+        text = status_text("redis-hive-0")
+        return "there is no leader" in text and "last working values" in text
+
+    wait_until("status says how to end the outage", names_the_way_out)
+    query_apps("report")
+    started = time.monotonic()
+    run("helm", "rollback", "redis-hive", working)
+    wait_until("writes resume", all_apps_write)
+    print(f"    writes resume {time.monotonic() - started:.0f} s after going back to the last working values")
+
+
+def rollback() -> None:
+    # The outage may begin only when the grace period of a stopping pod ends.
+    values = [DURABLE, "--set=terminationGracePeriodSeconds=40,minReadySeconds=0"]
+    with hive_with_apps(*values):
+        for members in (4, 5):
+            upgrade(*values, f"--set=replicas={members},quorum=3")
+            wait_until_stable()
+            step(f"a rollback from {members} to 3 is refused", refuse_rollback)
+        step("a rollback without the check", roll_back_unchecked_and_forward, planned=False)
+
+
+def switch_off(node: str) -> None:
+    run("ip", "link", "set", node, "down")
+    kubectl("wait", "--for=condition=Ready=Unknown", f"node/{node}", f"--timeout={TIMEOUT}s")
+
+
 def upgrade_beside_dead_machine() -> str:
     """Kubernetes stops the highest pod although another one is down. That pod has to stay."""
-    nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in list_pods(DATA_PODS)}
+    nodes = nodes_by_pod()
     highest = nodes.pop("redis-hive-2")
     dead = next(node for node, count in Counter(nodes.values()).items() if count == 1 and node != highest)
-    run("ip", "link", "set", dead, "down")
-    kubectl("wait", "--for=condition=Ready=Unknown", f"node/{dead}", f"--timeout={TIMEOUT}s")
+    switch_off(dead)
     command = ["helm", "upgrade", "redis-hive", CHART, DURABLE,
                "--set=upgradeCheck.enabled=true,hive.settings.hold-timeout=7s"]
     refusal_of(*command)
@@ -367,28 +452,129 @@ def lose_volume_in_outage() -> None:
     scale(3)
 
 
-def start_without_member() -> None:
-    """The volume of one member is on a node that stays away, and returns after more writes."""
-    nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in list_pods(DATA_PODS)}
-    absent = next(pod for pod, node in nodes.items() if list(nodes.values()).count(node) == 1)
-    present = next(pod for pod in nodes if pod != absent)
+@contextmanager
+def outage_without_member() -> Iterator[tuple[str, str]]:
+    """Stops all pods, and keeps one away until the others serve. Yields its name and that of another pod."""
+    absent, node = pod_with_own_node()
+    present = next(pod for pod in nodes_by_pod() if pod != absent)
     scale(0)
-    kubectl("cordon", nodes[absent])
-    scale(3)
-    command = ["kubectl", "exec", present, "--container=hive", "--", "redis-hive"]
-
-    def waits_for_it() -> bool:
-        text = subprocess.run([*command, "status"], capture_output=True, text=True, timeout=TIMEOUT).stdout
-        return f"waits for the disk of {absent}," in " ".join(text.split())
-
-    wait_until("the hive says for which member it waits", waits_for_it)
     query_apps("report")
-    time.sleep(15)
-    if any(report["writes"] for report in query_apps("report").values()):
-        sys.exit("FAILED: the hive began without a member")
-    run(*command, "start-without", absent)
-    wait_until("writes resume", lambda: all(report["writes"] for report in query_apps("report").values()))
-    kubectl("uncordon", nodes[absent])
+    kubectl("cordon", node)
+    scale(3)
+    yield absent, present
+    wait_until("writes resume", all_apps_write)
+    kubectl("uncordon", node)
+
+
+def start_by_itself() -> None:
+    with outage_without_member() as (_, present):
+        wait_until("the hive says that it will start", lambda: "[starts-soon]" in status_text(present))
+
+
+def start_without_member() -> None:
+    with outage_without_member() as (absent, present):
+        wait_until("the hive says for which member it waits",
+                   lambda: f"waits for the disk of {absent}," in status_text(present))
+        time.sleep(VOLUME_WAIT + 10)
+        if any(report["writes"] for report in query_apps("report").values()):
+            sys.exit("FAILED: the hive began without a member")
+        kubectl("exec", present, "--container=hive", "--", "redis-hive", "start-without", absent)
+
+
+def redis_log(pod: str) -> str:
+    """Empty until the container has started."""
+    command = ["kubectl", "logs", pod, "--container=redis", "--timestamps"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout
+
+
+def is_master(pod: str) -> bool:
+    address = kubectl("get", "pod", pod, "--output=jsonpath={.status.podIP}")
+    return Redis(host=address, password=PASSWORD).info("replication")["role"] == "master"
+
+
+def restart_beside_dead_node(name: str, dead: str, pod: str, restart: Callable[[str], None]) -> None:
+    """Writes must resume soon after the new pod has its full sync on disk."""
+    query_apps("report", dead)
+    started = time.time()
+    restart(pod)
+
+    def syncs() -> list[float]:
+        lines = re.findall(r"^(\S+) .*AOF rewrite finished successfully", redis_log(pod), re.MULTILINE)
+        return [at for line in lines if (at := datetime.fromisoformat(line).timestamp()) > started]
+
+    wait_until("the full sync is on disk", lambda: bool(syncs()))
+    synced_at = syncs()[0]
+    # A gap that has not ended by then is reported as ending now, which is too late.
+    time.sleep(max(0, synced_at + MAX_RESUME - time.time()))
+    reports = query_apps("report", dead).values()
+    resumed = max(report["gap_end"] for report in reports) - synced_at
+    missing = sum(response["missing"] for response in query_apps("check", dead).values())
+    print(f"{name:34} {max(report['gap'] for report in reports):5.1f} s without writes, until {resumed:.1f} s "
+          f"after the full sync {missing:3} lost", flush=True)
+    if missing or resumed > MAX_RESUME:
+        sys.exit(f"FAILED: {name}: {status_text(pod)}")
+
+
+def kill_and_delete(pod: str) -> None:
+    """A master that gets SIGTERM would be a replica by the time it stops."""
+    kill_pods(pod)
+    kubectl("delete", "pod", pod, "--force", "--grace-period=0")
+
+
+def delete_with_short_grace(pod: str) -> None:
+    """The pod would stay for the quorum until the end of its own grace period."""
+    kubectl("delete", "pod", pod, "--grace-period=5")
+
+
+def force_staying_pod(pod: str) -> None:
+    """The old processes keep the volume for more than a minute. The new Redis must start when they end."""
+    old = pod_uids(pod)
+    kubectl("delete", "pod", pod, "--wait=false")
+    wait_until("the pod stays", lambda: "needs this" in kubectl("logs", pod, "--container=hive"))
+    kubectl("delete", "pod", pod, "--force", "--grace-period=0")
+    wait_until("its successor waits for the volume", lambda: "another Redis uses" in redis_log(pod))
+    time.sleep(70)
+    kill_processes(old)
+    freed_at = time.monotonic()
+    wait_until("the new Redis starts", lambda: "Ready to accept" in redis_log(pod))
+    elapsed = time.monotonic() - freed_at
+    restarts = kubectl("get", "pod", pod, "--output=jsonpath={.status.initContainerStatuses[0].restartCount}")
+    print(f"    Redis starts {elapsed:.1f} s after the volume is free, with {restarts} restarts")
+    if restarts != "0" or elapsed > MAX_RESUME:
+        sys.exit("FAILED: the new Redis did not wait for the volume")
+
+
+def kill_all_beside_dead_node(dead: str) -> None:
+    started = time.monotonic()
+    kill_pods(DATA_PODS)
+    query_apps("report", dead)
+    wait_until("the hive starts by itself", lambda: all_apps_write(dead))
+    elapsed = time.monotonic() - started
+    missing = sum(response["missing"] for response in query_apps("check", dead).values())
+    print(f"{'all processes are killed':34} {elapsed:5.1f} s without writes {missing:3} lost", flush=True)
+    if missing or elapsed < VOLUME_WAIT:
+        sys.exit("FAILED: the hive lost writes, or did not wait for the third volume")
+
+
+def two_of_three() -> None:
+    """One node stays down while the pods on the others restart."""
+    with hive_with_apps(PERSISTENT):
+        absent, dead = pod_with_own_node()
+        switch_off(dead)
+        for name, of_master, restart in [
+            ("the master's pod restarts", True, kill_and_delete),
+            ("the replica's pod restarts", False, delete_with_short_grace),
+            ("a staying pod is deleted by force", False, force_staying_pod),
+        ]:
+            kubectl("wait", "--for=condition=Ready", "pods", DATA_PODS, f"--field-selector=spec.nodeName!={dead}",
+                    f"--timeout={TIMEOUT}s")
+            pod = next(pod for pod in nodes_by_pod() if pod != absent and is_master(pod) == of_master)
+            restart_beside_dead_node(name, dead, pod, restart)
+        kill_all_beside_dead_node(dead)
+
+        run("ip", "link", "set", dead, "up")
+        kubectl("wait", "--for=condition=Ready", f"node/{dead}", f"--timeout={TIMEOUT}s")
+        step("the node returns", lambda: dead, planned=False)
 
 
 def all_proxies_write() -> bool:
@@ -466,6 +652,8 @@ def volumes() -> None:
     step("scale to 0 and back", scale_to_zero_and_back, planned=False)
     step("the master's volume is replaced", replace_volume)
     step("a volume is lost at 0 pods", lose_volume_in_outage, planned=False)
+    step("a member stays away at 0 pods", start_by_itself, planned=False)
+    step("persistence.waitForAllVolumes", lambda: upgrade(PERSISTENT, "--set=persistence.waitForAllVolumes=true"))
     step("redis-hive start-without", start_without_member, planned=False)
     step("volumes are switched off", switch_volumes_off)
 
@@ -611,6 +799,8 @@ SCENARIOS: dict[str, Callable[[], None]] = {
 }
 # Each of these installs a hive of its own.
 INSTALLATIONS: dict[str, Callable[[], None]] = {
+    "rollback": rollback,
+    "two-of-three": two_of_three,
     "tasks": tasks,
     "tls": tls,
     "other-chart": other_chart,
@@ -633,13 +823,11 @@ def main() -> None:
     os.chdir(mkdtemp(dir="/run"))
     Path("deploy").symlink_to(ROOT / "deploy")
     if selected & set(SCENARIOS):
-        install(*([] if "changes" in selected else [DURABLE]))
-        admit_documented_pod()
-        for name, play in SCENARIOS.items():
-            if name in selected:
-                play()
-        uninstall()
-        kubectl("delete", "namespace", "app", "--wait=false")
+        with hive_with_apps(*([] if "changes" in selected else [DURABLE])):
+            admit_documented_pod()
+            for name, play in SCENARIOS.items():
+                if name in selected:
+                    play()
     kubectl("config", "set-context", "--current", "--namespace=default")
     for name, play in INSTALLATIONS.items():
         if name in selected:
