@@ -9,7 +9,7 @@ use hive_election::{Epoch, Input, Marker, Master, RedisOrder, Route, RunId};
 
 use crate::history::{Dataset, WriteId};
 use crate::redis::{QueuedCommand, ReplicaLink};
-use crate::world::{MS, Micros, ProcessId, SimEvent, World};
+use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World};
 
 /// Once a frozen Redis has this many commands queued, it drops further client requests. A longer
 /// queue would test nothing new.
@@ -39,8 +39,8 @@ const MAX_MARKERS_UNDER_WAY: usize = 4;
 /// How often a marker is retried while a Redis or a sidecar cannot process it.
 const MARKER_RETRY_DELAY: Micros = 10 * MS;
 
-/// A marker that a node has not read after this many tries is lost.
-const MAX_MARKER_TRIES: u32 = 400;
+/// A marker that a node has not read after this time is lost.
+const MAX_MARKER_WAIT: Micros = 4 * SEC;
 
 /// What all clients together have experienced.
 #[derive(Debug, Default)]
@@ -413,7 +413,7 @@ pub(crate) struct MarkerInFlight {
     generation: u32,
     /// Whether the reading node's Redis has passed the marker to its subscriber, the sidecar.
     published: bool,
-    tries: u32,
+    waited: Micros,
 }
 
 /// Markers, by which replicas confirm writes for `--sync-replicas`.
@@ -537,9 +537,9 @@ impl World {
             }
             let generation = self.hosts[reader].redis.generation;
             let from = (server, self.hosts[server].redis.generation);
-            let (published, tries) = (reader == server, 0);
+            let (published, waited) = (reader == server, 0);
             let in_flight =
-                MarkerInFlight { marker, from, data, offset, generation, published, tries };
+                MarkerInFlight { marker, from, data, offset, generation, published, waited };
             let delay = self.net.delay(&mut self.rng);
             self.schedule_in(delay, SimEvent::ReadMarker { host: reader, in_flight });
         }
@@ -548,11 +548,10 @@ impl World {
     /// A sidecar reads a marker from its Redis, once the stream has brought the marker there.
     pub(crate) fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
         let redis = &self.hosts[host].redis;
-        in_flight.tries += 1;
         // Without `INFO`, the master's node reads a marker from its socket even if Redis has died.
         let needs_info = host != in_flight.from.0 || self.config.persistence.is_some();
         let is_gone = !redis.alive || redis.generation != in_flight.generation;
-        if (needs_info && is_gone) || in_flight.tries > MAX_MARKER_TRIES {
+        if (needs_info && is_gone) || in_flight.waited >= MAX_MARKER_WAIT {
             return;
         }
         if !in_flight.published && !redis.frozen {
@@ -567,7 +566,12 @@ impl World {
         // replication id that its Redis has at that later time.
         let waits_for_info = needs_info && (redis.frozen || redis.is_busy(self.now));
         if !in_flight.published || !can_read || waits_for_info {
-            return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
+            // A stream that is late by much has been cut, and only moves when TCP resends it.
+            let waits_for_stream = !in_flight.published && !redis.frozen;
+            let longest = if waits_for_stream { RETRANSMIT_INTERVAL } else { MARKER_RETRY_DELAY };
+            let delay = (in_flight.waited / 2).clamp(MARKER_RETRY_DELAY, longest);
+            in_flight.waited += delay;
+            return self.schedule_in(delay, SimEvent::ReadMarker { host, in_flight });
         }
         let position = needs_info.then_some((redis.replid, redis.offset));
         let generation = self.running_sidecar(host).generation;
