@@ -15,6 +15,9 @@ use crate::{RedisRole, RunId, Target, Time};
 #[derive(Debug, Default)]
 pub(crate) struct MinReplicas {
     setting: Option<(RunId, u32)>,
+    /// This node has led ever since it set that number. Otherwise an acting leader may have set
+    /// another one.
+    is_current: bool,
     /// When a switchover last had the master detached. If it is promoted again, its replicas have to
     /// reconnect like those of a new master.
     demoted_at: Time,
@@ -47,6 +50,7 @@ impl MinReplicas {
             return None;
         }
         let Some(leadership) = facts.role.own_leadership() else {
+            self.is_current = false;
             return self.reset(facts);
         };
         let now = facts.now();
@@ -75,7 +79,8 @@ impl MinReplicas {
         let configured = facts.settings.min_replicas;
         let replicas = configured.min(in_sync).max(floor(facts)).max(sync);
         let setting = Some((leadership.master.run_id, replicas));
-        if mem::replace(&mut self.setting, setting) == setting {
+        let is_current = mem::replace(&mut self.is_current, true);
+        if mem::replace(&mut self.setting, setting) == setting && is_current {
             return None;
         }
         let warning = (replicas < configured && !is_demoted).then(|| {
@@ -108,8 +113,8 @@ pub(crate) fn floor(facts: &Facts) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Settings;
     use crate::examples::default_settings;
+    use crate::{NodeRole, Settings};
 
     #[test]
     fn the_number_follows_the_replicas_above_the_quorum_and_ends_with_the_master() {
@@ -128,6 +133,10 @@ mod tests {
             [2, 3].into_iter().for_each(|host| facts.hear_member(host, |_| {}));
         }
         assert_eq!(change(&facts), Some(2));
+        facts.record_role(NodeRole::Starting, None);
+        assert_eq!(change(&facts), None);
+        facts.join_leader(1);
+        assert_eq!(change(&facts), Some(2), "an acting leader may have set another number");
         facts.join_leader(2);
         assert_eq!(change(&facts), Some(0));
     }
