@@ -351,7 +351,8 @@ impl SyncReplicas {
             self.mark_copy_lost();
         }
         let Some(leadership) = facts.leadership().filter(|_| !self.copy.counts()) else { return };
-        if self.copy == CopyCount::Lost {
+        // A copy that was given up stays lost, so writes must not wait for it in a new epoch either.
+        if self.copy == CopyCount::Lost || (retiring && !self.copy.is_lost_in(leadership.epoch)) {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows
             // of the loss, so wait until the leader hears this run of the sidecar.
             if leadership.leader != facts.settings.me && !facts.is_reachable(leadership.leader) {

@@ -6,7 +6,7 @@ use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::{frequent_writes, one_sync_replica, preferred_sync_mode};
+use crate::executions::{frequent_writes, leader_first, one_sync_replica, preferred_sync_mode};
 
 /// The leader's pod is deleted under load. It must hand over before it exits: a failover would
 /// pause writes for longer, and could lose some.
@@ -364,5 +364,31 @@ fn no_member_stays_for_the_quorum_if_all_stop() {
         let last: Vec<usize> = hosts.into_iter().filter(|at| !w.hosts[*at].deleted).collect();
         assert_eq!(last.len(), 1, "only the last copy stays");
         assert!(w.running_sidecar(last[0]).election.last_copy().is_some());
+    });
+}
+
+/// In the mode `preferred`, the leader begins a new epoch while a follower that has given up its
+/// copy still drains its clients. Writes must not wait for that copy in the new epoch either.
+#[test]
+fn a_new_epoch_does_not_wait_for_the_copy_of_a_stopping_node() {
+    let configure = |config: &mut SimConfig| {
+        preferred_sync_mode(config);
+        (config.sync_replicas, config.drain_time) = (2, (3 * SEC, 4 * SEC));
+        config.write_interval = 40 * MS;
+    };
+    run_scenario(3, configure, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        let [leader, stopping, other] = leader_first(w, [A, B, C]);
+        w.stop_node(stopping);
+        w.expect(3 * SEC, "the follower may exit", |w| w.is_draining(stopping));
+        let epoch = w.highest_epoch();
+        w.crash_redis(other);
+        w.start_redis(other);
+        w.expect(2 * SEC, "the restarted copy needs a new epoch", |w| w.highest_epoch() > epoch);
+        w.expect(5 * SEC, "the follower exits", |w| w.hosts[stopping].sidecar.is_none());
+        w.run_for(200 * MS);
+        let since = w.now;
+        w.expect(SEC, "writes continue", |w| w.hosts[leader].last_ack_at > since);
     });
 }
