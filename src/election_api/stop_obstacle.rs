@@ -31,6 +31,12 @@ pub enum StopObstacle {
         needed: usize,
         is_permanent: bool,
     },
+    /// Too few replicas would be left for `--min-replicas-to-write`.
+    Replicas {
+        left: usize,
+        needed: usize,
+        is_permanent: bool,
+    },
     /// No other node keeps a copy in sync.
     OnlyCopy {
         is_permanent: bool,
@@ -39,6 +45,16 @@ pub enum StopObstacle {
     Missing(String),
     /// This other node could not take over or confirm writes.
     NotReady(NodeId),
+    /// The node `by` does not hear this node, so the two could not form a quorum.
+    NotHeard {
+        node: NodeId,
+        by: NodeId,
+    },
+    /// The node `by` cannot use the Redis of this node, which is the master or may become it.
+    RedisUnusable {
+        node: NodeId,
+        by: NodeId,
+    },
 }
 
 impl StopObstacle {
@@ -48,6 +64,7 @@ impl StopObstacle {
             self,
             StopObstacle::Quorum { is_permanent: true, .. }
                 | StopObstacle::Copies { is_permanent: true, .. }
+                | StopObstacle::Replicas { is_permanent: true, .. }
                 | StopObstacle::OnlyCopy { is_permanent: true }
         )
     }
@@ -70,9 +87,16 @@ impl fmt::Display for StopObstacle {
             StopObstacle::Copies { left, needed, .. } => {
                 write!(f, "--sync-replicas needs {needed} copies, and {left} would be left")
             }
+            StopObstacle::Replicas { left, needed, .. } => {
+                write!(f, "--min-replicas-to-write needs {needed}, and {left} would be left")
+            }
             StopObstacle::OnlyCopy { .. } => f.write_str("no other node has a copy in sync"),
             StopObstacle::Missing(name) => write!(f, "{name} is missing"),
             StopObstacle::NotReady(node) => write!(f, "{} has no usable copy in sync", node.ip),
+            StopObstacle::NotHeard { node, by } => write!(f, "{} does not hear {}", by.ip, node.ip),
+            StopObstacle::RedisUnusable { node, by } => {
+                write!(f, "{} cannot use the Redis of {}", by.ip, node.ip)
+            }
         }
     }
 }

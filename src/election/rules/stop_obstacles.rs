@@ -10,7 +10,10 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use crate::facts::Facts;
-use crate::rules::{PauseState, Succession, SyncReplicas, quorum, ranking, successor, volume};
+use crate::frame::Heartbeat;
+use crate::rules::{
+    PauseState, Succession, SyncReplicas, min_replicas, quorum, ranking, successor, volume,
+};
 use crate::{CopyState, DataCopy, NodeId, NodeRole, StopObstacle, Time};
 
 /// Why a node that has received a stop signal keeps running. The status and the log show its text.
@@ -100,10 +103,41 @@ pub(crate) fn of_all_nodes(
     pause: &PauseState,
 ) -> BTreeMap<NodeId, Vec<StopObstacle>> {
     let nodes = node_facts(facts, sync, pause, Time(0));
-    nodes
-        .iter()
-        .map(|node| (node.id, stop_obstacles(facts, sync, pause, node.id, &nodes)))
-        .collect()
+    let links = broken_links(facts);
+    let obstacles = |node: &NodeFacts| {
+        let mut obstacles = stop_obstacles(facts, sync, pause, node.id, &nodes);
+        // No node needs the Redis of a stopping replica, and a restart may be what repairs it.
+        let is_needed = |it: &&StopObstacle| match it {
+            StopObstacle::RedisUnusable { node: server, .. } if *server == node.id => {
+                facts.master().map(|it| it.run_id) == node.copy.map(|it| it.info.run_id)
+            }
+            _ => true,
+        };
+        obstacles.extend(links.iter().find(is_needed).cloned());
+        obstacles.sort_by_key(StopObstacle::is_permanent);
+        (node.id, obstacles)
+    };
+    nodes.iter().map(obstacles).collect()
+}
+
+/// The links that do not work among this node and the reachable peers. A stop may give any of
+/// these nodes the master, or make it necessary for the quorum.
+fn broken_links(facts: &Facts) -> Vec<StopObstacle> {
+    let (me, own_usable) = (facts.settings.me, facts.usable_peers());
+    let peers = || facts.reachable().map(|(node, _, heartbeat)| (node, heartbeat));
+    let nodes = peers().map(|(node, it)| (node, it.witness)).chain([(me, facts.settings.witness)]);
+    let mut links = Vec::new();
+    for (node, is_witness) in nodes {
+        let is_unheard = |it: &Heartbeat| it.heard_peers.iter().all(|heard| heard.node != node);
+        let failing = peers().find(|(by, it)| *by != node && is_unheard(it));
+        links.extend(failing.map(|(by, _)| StopObstacle::NotHeard { node, by }));
+        let mut users = peers().map(|(by, it)| (by, &it.usable_peers)).chain([(me, &own_usable)]);
+        // A witness that can use no Redis at all serves no clients, and only votes.
+        let failing = users.find(|(by, it)| *by != node && !it.is_empty() && !it.contains(&node));
+        let failing = failing.filter(|_| !is_witness);
+        links.extend(failing.map(|(by, _)| StopObstacle::RedisUnusable { node, by }));
+    }
+    links
 }
 
 /// This node and the reachable peers. Only a peer that was heard after `since` keeps its copy.
@@ -201,6 +235,16 @@ fn stop_obstacles(
     let retires_copy = is_permanent && facts.settings.sync_preferred;
     if sync.is_enabled() && node.copy_counts && left < needed && !retires_copy {
         obstacles.push(StopObstacle::Copies { left, needed, is_permanent });
+    }
+    // With a quorum, the leader lowers `min-replicas-to-write` only to this number. A standby site
+    // accepts no writes anyway.
+    let needed = min_replicas::floor(facts) as usize;
+    let left = others().filter(|other| other.keeps_copy).count().saturating_sub(1);
+    let is_standby = facts.settings.is_standby_site && nodes.iter().any(NodeFacts::imports);
+    if !node.witness && left < needed && !is_standby {
+        let present = nodes.iter().filter(|it| !it.witness).count();
+        let is_permanent = needed + 1 >= present + missing.len();
+        obstacles.push(StopObstacle::Replicas { left, needed, is_permanent });
     }
     if !node.witness && !others().any(|other| other.keeps_copy) {
         obstacles.push(StopObstacle::OnlyCopy { is_permanent: data_members == 1 });
@@ -353,12 +397,17 @@ mod tests {
     use super::*;
     use crate::examples::{default_settings, node_id, replication_info};
 
+    /// Without the broken links, which the simulator tests.
+    fn obstacles_of(facts: &Facts, host: u8) -> Vec<StopObstacle> {
+        let (sync, pause) = (SyncReplicas::new(), PauseState::default());
+        let nodes = node_facts(facts, &sync, &pause, Time(0));
+        stop_obstacles(facts, &sync, &pause, node_id(host), &nodes)
+    }
+
     #[test]
     fn a_node_may_stop_only_while_the_others_are_a_quorum() {
         let mut facts = Facts::example(default_settings());
-        let obstacles = |facts: &Facts| {
-            of_all_nodes(facts, &SyncReplicas::new(), &PauseState::default())[&node_id(2)].clone()
-        };
+        let obstacles = |facts: &Facts| obstacles_of(facts, 2);
         facts.join_leader(1);
         facts.advance_to(100);
         facts.hear_member(2, |_| {});
@@ -371,9 +420,7 @@ mod tests {
     #[test]
     fn a_leader_may_stop_only_while_another_node_can_be_promoted() {
         let mut facts = Facts::example(default_settings());
-        let obstacles = |facts: &Facts| {
-            of_all_nodes(facts, &SyncReplicas::new(), &PauseState::default())[&node_id(1)].clone()
-        };
+        let obstacles = |facts: &Facts| obstacles_of(facts, 1);
         facts.join_leader(1);
         facts.advance_to(100);
         facts.hear_member(2, |it| it.failed_promotion = true);

@@ -1,12 +1,14 @@
 //! Pods are stopped and replaced. A stopping leader hands over, and the pod with the last copy
 //! stays until another pod has the data (ELECTION 6).
 
-use hive_election::NodeRole;
-use hive_simulation::network::Ports;
+use hive_election::{NodeRole, StopObstacle};
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::{frequent_writes, leader_first, one_sync_replica, preferred_sync_mode};
+use crate::executions::{
+    frequent_writes, leader_first, one_sync_replica, preferred_sync_mode, quorum_of_two,
+};
 
 /// The leader's pod is deleted under load. It must hand over before it exits: a failover would
 /// pause writes for longer, and could lose some.
@@ -390,5 +392,48 @@ fn a_new_epoch_does_not_wait_for_the_copy_of_a_stopping_node() {
         w.run_for(200 * MS);
         let since = w.now;
         w.expect(SEC, "writes continue", |w| w.hosts[leader].last_ack_at > since);
+    });
+}
+
+/// The obstacles that the status of `reporter` shows for a stop of `host`.
+fn stop_obstacles(w: &World, reporter: usize, host: usize) -> Vec<StopObstacle> {
+    w.running_sidecar(reporter).election.all_stop_obstacles()[&w.node_id(host)].clone()
+}
+
+/// A reaches both other nodes, but without A those two would be no quorum.
+#[test]
+fn no_node_is_safe_to_stop_while_two_others_do_not_hear_each_other() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.expect(3 * SEC, "A may stop", |w| stop_obstacles(w, A, A).is_empty());
+        w.set_path(B, C, Ports::Peer, PathState::Dropped);
+        let obstacle = StopObstacle::NotHeard { node: w.node_id(B), by: w.node_id(C) };
+        w.expect(2 * SEC, "A reports the link", |w| stop_obstacles(w, A, A).contains(&obstacle));
+    });
+}
+
+/// B could become the master, and then the clients of C could not write. B itself may stop.
+#[test]
+fn the_master_is_not_safe_to_stop_while_a_node_cannot_use_the_redis_of_a_successor() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.expect(3 * SEC, "A may stop", |w| stop_obstacles(w, A, A).is_empty());
+        w.block_redis_port(C, B, PathState::Refused);
+        let expected = [StopObstacle::RedisUnusable { node: w.node_id(B), by: w.node_id(C) }];
+        w.expect(3 * SEC, "A reports the link", |w| stop_obstacles(w, A, A) == expected);
+        assert_eq!(stop_obstacles(w, A, B), []);
+    });
+}
+
+/// With a quorum the master always needs one replica, and a witness is none.
+#[test]
+fn no_copy_is_safe_to_stop_if_min_replicas_to_write_needs_it() {
+    let configure = |config: &mut SimConfig| (config.quorum, config.min_replicas) = (2, 1);
+    run_scenario(3, configure, |w| {
+        w.hosts[C].witness = true;
+        w.start_hive_at_once();
+        let expected = [StopObstacle::Replicas { left: 0, needed: 1, is_permanent: true }];
+        assert_eq!([A, B].map(|host| stop_obstacles(w, A, host)), [expected.clone(), expected]);
+        assert_eq!(stop_obstacles(w, A, C), []);
     });
 }
