@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hive_simulation::seeded_run::{FaultPlan, run_catching_panics, sweep};
+use hive_simulation::status::StatusCounts;
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
@@ -33,6 +34,7 @@ fn assert_seeds_pass(name: &str, percent: u64) {
         stats.operations,
         stats.slowest_convergence_ms
     );
+    println!("{name}: {:?}", stats.status_checks);
     if let Some((seed, violation)) = stats.failures.first() {
         let log = run_catching_panics(&plan, *seed, true).log;
         let replay = replay_command(name, *seed);
@@ -41,6 +43,9 @@ fn assert_seeds_pass(name: &str, percent: u64) {
         );
     }
     assert!(!plan.operations || seeds < 100 || stats.operations > 0, "no operation has succeeded");
+    let StatusCounts { writes, stops, master_stops } = stats.status_checks;
+    let all_applied = [writes, stops, master_stops].iter().all(|count| count.with_fault > 0);
+    assert!(seeds < 100 || all_applied, "a check of the status never applied beside a fault");
 }
 
 type NamedPlan = (&'static str, fn() -> FaultPlan);
@@ -91,7 +96,8 @@ const ONCE_FAILED: &[(&str, &[u64])] = &[
         &[884, 2898, 3393, 7296, 13958, 15023, 5002703, 5002730, 5002796, 1798559164, 1798567208],
     ),
     ("quorum", &[1831, 2170, 5001318]),
-    ("sync", &[3349, 110259425, 1798560611]),
+    ("members", &[66]),
+    ("sync", &[59, 3349, 110259425, 1798560611]),
     ("changes", &[9000030]),
 ];
 
@@ -141,6 +147,7 @@ fn survey() {
         let kind = violation.split(" at ").next().unwrap_or(violation).chars().take(90).collect();
         kinds.entry(kind).or_default().push(*seed);
     }
+    println!("{:?}", stats.status_checks);
     for (kind, seeds) in kinds {
         let examples: Vec<_> = seeds.iter().take(8).collect();
         println!("{kind}: {} seeds, first {examples:?}", seeds.len());

@@ -18,5 +18,6 @@
 
 mod ablations;
 mod executions;
+mod false_status;
 mod model_tests;
 mod seeded_runs;

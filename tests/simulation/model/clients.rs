@@ -397,6 +397,13 @@ pub(crate) struct SyncWaits {
     marker_scheduled: bool,
 }
 
+impl SyncWaits {
+    /// The newest confirmed marker, if replies wait for a later one.
+    pub(crate) fn newest_confirmed_if_waiting(&self) -> Option<u64> {
+        (self.master.flatten().is_some() && !self.replies.is_empty()).then_some(self.confirmed)
+    }
+}
+
 type PendingReply = (ClientRequest, RunId, WriteId);
 
 /// A marker on its way from a master to the node that is to read it.

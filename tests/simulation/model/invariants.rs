@@ -200,6 +200,7 @@ impl World {
         }
         self.check_two_masters();
         self.check_planned_changes();
+        self.check_write_status();
         (0..self.hosts.len()).for_each(|host| self.check_leader(host));
     }
 }

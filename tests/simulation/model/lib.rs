@@ -33,6 +33,7 @@ pub mod rng;
 pub mod scenario;
 pub mod seeded_run;
 pub mod sidecar;
+pub mod status;
 mod tasks;
 pub mod volumes;
 pub mod world;

@@ -19,7 +19,7 @@ pub const BACKLOG_BYTES: u64 = 1 << 20;
 const KEY_BYTES: u64 = 1_000;
 
 /// `min-replicas-max-lag`
-const MAX_REPLICA_LAG: Micros = 10 * SEC;
+pub(crate) const MAX_REPLICA_LAG: Micros = 10 * SEC;
 
 /// The state of one Redis process.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub struct SimRedis {
     /// For a master: how many replicas count for `min-replicas-to-write`.
     pub(crate) good_replicas: u32,
     /// For a replica: when its master last received a `REPLCONF ACK` from it.
-    acked_at: Micros,
+    pub(crate) acked_at: Micros,
     /// For a replica: when its master begins to send the stream after a full sync.
     stream_starts_at: Micros,
     pub version: Version,

@@ -11,6 +11,7 @@ use crate::network::NetworkConditions;
 use crate::operations::BackupFile;
 use crate::rng::Rng;
 use crate::scenario::catch_panic;
+use crate::status::{HiddenObstacles, StatusCounts};
 use crate::volumes::Fsync;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
@@ -56,6 +57,7 @@ pub struct FaultPlan {
     /// All actions and events of the elections are hashed, so that two runs can be compared.
     pub traced: bool,
     pub ablation: Ablation,
+    pub hidden_obstacles: HiddenObstacles,
 }
 
 impl FaultPlan {
@@ -78,6 +80,7 @@ impl FaultPlan {
             with_problems: false,
             traced: false,
             ablation: Ablation::default(),
+            hidden_obstacles: HiddenObstacles::default(),
         }
     }
 
@@ -192,6 +195,7 @@ pub struct RunOutcome {
     pub acknowledged: usize,
     /// How many restores and imports have succeeded.
     pub operations: usize,
+    pub status_checks: StatusCounts,
     /// The time from the end of the faults until all nodes agreed.
     pub converged_after: Option<Micros>,
     /// How many events the world handled.
@@ -211,6 +215,7 @@ pub struct SweepStats {
     pub acknowledged: usize,
     /// How many restores and imports have succeeded.
     pub operations: usize,
+    pub status_checks: StatusCounts,
     pub events: u64,
     /// The hashes of all runs, combined so that the order in which they finish does not matter.
     pub trace_hash: u64,
@@ -223,6 +228,7 @@ impl SweepStats {
         self.lost += outcome.lost;
         self.acknowledged += outcome.acknowledged;
         self.operations += outcome.operations;
+        self.status_checks += outcome.status_checks;
         self.events += outcome.events;
         self.trace_hash ^= outcome.trace_hash.rotate_left(seed as u32);
         let took = outcome.converged_after.unwrap_or_default() / 1_000;
@@ -237,6 +243,7 @@ impl SweepStats {
         self.lost += other.lost;
         self.acknowledged += other.acknowledged;
         self.operations += other.operations;
+        self.status_checks += other.status_checks;
         self.events += other.events;
         self.trace_hash ^= other.trace_hash;
         self.slowest_convergence_ms = self.slowest_convergence_ms.max(other.slowest_convergence_ms);
@@ -300,6 +307,7 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
         };
         world.run_for(pause.min(end.saturating_sub(world.now)));
     }
+    world.check_stop_amid_faults(&mut rng);
     world.restart_all();
     world.clear_faults();
     world.finish_admin_faults();
@@ -335,6 +343,7 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     let FaultPlan { ablation, with_problems, traced, .. } = *plan;
     let mut config =
         SimConfig { logging, quorum, ablation, with_problems, traced, ..SimConfig::new(seed) };
+    config.hidden_obstacles = plan.hidden_obstacles;
     config.persistence = plan.persistence;
     config.members = if plan.members { hosts } else { 0 };
     if plan.sync {
@@ -443,6 +452,7 @@ impl World {
             lost: converged.map_or(0, |(_, lost)| lost),
             acknowledged: self.history.acknowledged(),
             operations: self.successful_operations(),
+            status_checks: self.status.counts,
             converged_after: converged.map(|(took, _)| took),
             events: self.events_handled,
             trace_hash: self.trace.hash(),
@@ -480,6 +490,7 @@ impl World {
         }
         let lost = self.lost_writes(self.data(master));
         self.check_writes_on_all_hosts();
+        self.check_stop_with_new_faults();
         Some((took, lost))
     }
 

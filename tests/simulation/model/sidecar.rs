@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::{
     Action, AdminRequest, Clocks, Election, Epoch, Incarnation, Input, Leadership, Master, Member,
-    NodeId, NodeProblems, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, Route, RunId,
-    Settings, StoredMetadata, Target, Time, Version,
+    NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, Route, RunId, Settings,
+    StoredMetadata, Target, Time, Version,
 };
 
 use crate::clients::{ClientRequest, SyncWaits};
@@ -157,9 +157,7 @@ impl World {
         ablation.ranks_by_term_only |= self.hosts[host].ranks_by_term_only;
         ablation.accepts_any_epoch |= self.hosts[host].accepts_any_epoch;
         let mut election = Election::new(settings, clocks).with_ablation(ablation);
-        if self.config.with_problems {
-            election.set_problems(NodeProblems(u32::MAX << host));
-        }
+        election.set_problems(self.node_problems(host, false));
         let status = election.status();
         self.hosts[host].sidecar_generation += 1;
         let generation = self.hosts[host].sidecar_generation;

@@ -21,6 +21,7 @@ use crate::network::{Network, SentFrame, SimDns};
 use crate::operations::Operations;
 use crate::people::People;
 use crate::rng::Rng;
+use crate::status::{HiddenObstacles, StatusChecks};
 use crate::volumes::Fsync;
 
 /// Virtual time, or a duration, in microseconds.
@@ -95,6 +96,7 @@ pub struct SimConfig {
     /// A planted bug: a reply waits for the marker behind its request even if a higher marker was
     /// sent before the reply arrived (ELECTION 8.3).
     pub trusts_overtaken_markers: bool,
+    pub hidden_obstacles: HiddenObstacles,
     /// A replica waits for its full sync while the master sends the file of another one.
     pub one_transfer_at_a_time: bool,
     pub ablation: Ablation,
@@ -131,6 +133,7 @@ impl SimConfig {
             rewrite_time: (5 * MS, 300 * MS),
             records_without_fsync: false,
             trusts_overtaken_markers: false,
+            hidden_obstacles: HiddenObstacles::default(),
             one_transfer_at_a_time: false,
             ablation: Default::default(),
         }
@@ -149,6 +152,7 @@ pub struct World {
     pub history: WriteHistory,
     pub clients: ClientStats,
     pub invariants: Invariants,
+    pub status: StatusChecks,
     pub operations: Operations,
     pub people: People,
     pub(crate) run_log: RunLog,
@@ -184,6 +188,7 @@ impl World {
             history: WriteHistory::default(),
             clients: ClientStats::default(),
             invariants: Invariants::default(),
+            status: StatusChecks::default(),
             operations: Operations::default(),
             people: People::default(),
             run_log: RunLog::new(config.logging),
