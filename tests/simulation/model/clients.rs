@@ -33,6 +33,9 @@ const RETRANSMIT_INTERVAL: Micros = 100 * MS;
 /// How often a proxy sends another marker while replies are waiting.
 const MARKER_RESEND_INTERVAL: Micros = 20 * MS;
 
+/// While no marker is confirmed, that interval doubles this often, as it does in a real proxy.
+const MAX_RESEND_DOUBLINGS: u32 = 2;
+
 /// Up to this many waiting replies get a marker each at once. Further ones wait for the next resend.
 const MAX_MARKERS_UNDER_WAY: usize = 4;
 
@@ -394,10 +397,17 @@ pub(crate) struct SyncWaits {
     confirmed: u64,
     /// Each waiting reply, with the number of the first marker that confirms it.
     replies: Vec<(u64, PendingReply)>,
-    marker_scheduled: bool,
+    /// When the next marker is sent.
+    marker_at: Option<Micros>,
+    /// How many markers were sent since the last confirmation or change of master.
+    resends: u32,
 }
 
 impl SyncWaits {
+    fn resend_interval(&self) -> Micros {
+        MARKER_RESEND_INTERVAL << self.resends.min(MAX_RESEND_DOUBLINGS)
+    }
+
     /// The newest confirmed marker, if replies wait for a later one.
     pub(crate) fn newest_confirmed_if_waiting(&self) -> Option<u64> {
         (self.master.flatten().is_some() && !self.replies.is_empty()).then_some(self.confirmed)
@@ -445,10 +455,11 @@ impl World {
         if trailing.is_some_and(|number| number <= confirmed) {
             return self.release_confirmed(host, confirmed);
         }
+        let interval = waits.resend_interval();
         if trailing.is_none() && has_room {
             self.publish_marker(host);
         }
-        self.schedule_marker(host, MARKER_RESEND_INTERVAL);
+        self.schedule_marker(host, interval);
     }
 
     /// The marker that a proxy sends directly behind a request to the master `run_id`. Half of all
@@ -467,11 +478,12 @@ impl World {
     }
 
     fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
-        let delay = self.rng.between(max_delay / 2, max_delay);
+        let at = self.now + self.rng.between(max_delay / 2, max_delay);
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        if !std::mem::replace(&mut sidecar.sync_waits.marker_scheduled, true) {
+        if sidecar.sync_waits.marker_at.is_none_or(|scheduled| scheduled > self.now + max_delay) {
+            sidecar.sync_waits.marker_at = Some(at);
             let generation = sidecar.generation;
-            self.schedule_in(delay, SimEvent::SendMarker { host, generation });
+            self.schedule_at(at, SimEvent::SendMarker { host, generation });
         }
     }
 
@@ -479,7 +491,7 @@ impl World {
     /// `None`, all waiting replies are released.
     pub(crate) fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        sidecar.sync_waits.master = Some(master);
+        (sidecar.sync_waits.master, sidecar.sync_waits.resends) = (Some(master), 0);
         if master.is_none() {
             return self.release_confirmed(host, u64::MAX);
         }
@@ -488,11 +500,17 @@ impl World {
 
     /// Sends a scheduled marker, and schedules the next one while replies wait.
     pub(crate) fn send_marker(&mut self, host: usize, generation: u32) {
+        let now = self.now;
         let Some(sidecar) = self.sidecar(host, generation) else { return };
-        sidecar.sync_waits.marker_scheduled = false;
-        let can_send = !sidecar.frozen && sidecar.sync_waits.master.flatten().is_some();
-        if !can_send || !sidecar.sync_waits.replies.is_empty() {
-            self.schedule_marker(host, MARKER_RESEND_INTERVAL);
+        let waits = &mut sidecar.sync_waits;
+        if waits.marker_at.take_if(|at| *at == now).is_none() {
+            return;
+        }
+        let can_send = !sidecar.frozen && waits.master.flatten().is_some();
+        if !can_send || !waits.replies.is_empty() {
+            let interval = waits.resend_interval();
+            waits.resends += u32::from(can_send);
+            self.schedule_marker(host, interval);
         }
         if can_send {
             self.publish_marker(host);
@@ -589,7 +607,7 @@ impl World {
     pub(crate) fn release_confirmed(&mut self, host: usize, number: u64) {
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         if number != u64::MAX {
-            sidecar.sync_waits.confirmed = number;
+            (sidecar.sync_waits.confirmed, sidecar.sync_waits.resends) = (number, 0);
         }
         let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
             .into_iter()
