@@ -538,9 +538,6 @@ impl Election {
         let is_configured = self.facts.has_member_list() && self.facts.settings.sync_replicas > 0;
         if is_configured && self.sync.recover_copy_state(&self.facts) {
             self.facts.recover_stream();
-            if self.sync.copy_counts() {
-                self.facts.recover_reserved_epoch();
-            }
         }
         self.sync.refresh_enabled(&self.facts);
         if is_configured {

@@ -252,7 +252,7 @@ pub struct Ablation {
     /// A record counts whatever the settings of its node and of the others are (rule 9.12).
     pub volume_always_counts: bool,
     /// A stored copy that counts does not know the epochs that its record allowed (rule 9.12).
-    pub volume_forgets_reserve: bool,
+    pub volume_forgets_vote: bool,
     /// A node acts as if the disk already had the change of its record's count (rule 9.12).
     pub volume_count_unsynced: bool,
     /// A copy counts although a person names members, or another data set is in reach (rule 9.12).

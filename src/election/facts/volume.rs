@@ -46,6 +46,9 @@ impl Facts {
         }
         let (run_id, fsyncs_always) = (Some(run_id), self.volume.fsyncs_always);
         let counts_until = record.as_ref().and_then(|record| record.counts_until);
+        if !ablated!(self, volume_forgets_vote) {
+            self.epochs.observe(counts_until.unwrap_or_default());
+        }
         self.volume = Volume {
             run_id,
             record,
@@ -95,17 +98,6 @@ impl Facts {
     /// The last epoch in which the disk may let the copy count after a restart (rule 9.12).
     pub(crate) fn counts_until(&self) -> Option<Epoch> {
         self.volume.counts_until.filter(|_| !ablated!(self, volume_count_unsynced))
-    }
-
-    /// Notes that this node may have taken part in every epoch that the record of its stored copy
-    /// allowed. Metadata in Redis would have the true epoch.
-    pub(crate) fn recover_reserved_epoch(&mut self) {
-        let reserved = self.volume.stored_record().and_then(|record| record.counts_until);
-        if let Some(epoch) = reserved.filter(|_| self.local_metadata().is_none())
-            && !ablated!(self, volume_forgets_reserve)
-        {
-            self.epochs.observe(epoch);
-        }
     }
 
     /// The record from which the hive last started without a member, with the epoch of that start.

@@ -7,9 +7,9 @@
 use crate::facts::Facts;
 use crate::{Epoch, LineageId};
 
-/// A record allows between one and two times this many epochs in advance. So an election waits for no
-/// disk, and a slow or failing one cannot prevent it.
-const EPOCH_RESERVE: u64 = 16;
+/// Without a leader, a record allows this many epochs in advance. A disk may be slower than a vote may
+/// take, and each new attempt has a new epoch.
+const EPOCH_RESERVE: u64 = 32;
 
 /// Whether the settings of this node and of all that it hears let a stored copy count.
 fn is_allowed(facts: &Facts) -> bool {
@@ -23,7 +23,12 @@ fn is_allowed(facts: &Facts) -> bool {
 
 /// What the record of a copy that counts should have in `counts_until`.
 pub(crate) fn wanted_epoch(facts: &Facts) -> Option<Epoch> {
-    let epoch = Epoch((facts.epochs.highest().0 / EPOCH_RESERVE + 2) * EPOCH_RESERVE);
+    let highest = facts.epochs.highest();
+    let epoch = match facts.counts_until() {
+        _ if facts.leadership().is_some() => highest,
+        Some(allowed) if allowed >= highest => allowed,
+        _ => Epoch(highest.0 + EPOCH_RESERVE),
+    };
     (is_allowed(facts) && epoch < Epoch::MAX).then_some(epoch)
 }
 

@@ -650,11 +650,12 @@ impl SyncReplicas {
         !stores || ablated!(facts, sync_forgets) || self.state(facts).stored_epoch >= epoch
     }
 
-    /// Whether a vote in this epoch has to wait until the epoch is stored. A node whose volume fails
-    /// votes without its copy instead.
+    /// Whether a vote in this epoch has to wait until the epoch is stored. A node whose volume fails or
+    /// stalls votes without its copy instead.
     pub(crate) fn awaits_epoch(&self, facts: &Facts, epoch: Epoch) -> bool {
         let is_in_redis = facts.local_metadata().is_some_and(|stored| stored.epoch >= epoch);
-        !(self.has_stored_epoch(facts, epoch) || (is_in_redis && facts.is_volume_failing()))
+        !(self.has_stored_epoch(facts, epoch)
+            || (is_in_redis && !facts.volume.keeps_up(facts.now())))
     }
 
     /// What the record should have in `counts_until` (rule 9.12).

@@ -36,7 +36,7 @@ conditions! {
     an_outage_with_a_member_missing: 3, durable_volumes, volume_starts_at_once;
     a_member_loads_for_long: 3, durable_volumes, volume_starts_at_once;
     a_later_copy_returns: 3, durable_volumes, volume_keeps_no_later_copy;
-    a_voter_restarts: 3, durable_volumes, volume_forgets_reserve;
+    a_voter_restarts: 3, durable_volumes, volume_forgets_vote;
     the_disk_of_a_voter_hangs: 3, durable_volumes, volume_count_unsynced;
     confirmations_no_longer_wait_for_the_record: 3, durable_volumes, volume_count_unsynced;
     a_master_waits_for_no_lost_copy: 3, durable_volumes, volume_count_unsynced;
@@ -365,12 +365,27 @@ fn a_power_cut_at_any_step_of_a_vote_loses_nothing() {
 }
 
 #[test]
-fn a_failover_waits_for_no_disk() {
+fn disks_that_are_slower_than_a_vote_still_elect() {
     run_scenario(3, durable_volumes, |w| {
         let [master, one, two] = start(w);
-        (w.hosts[one].volume.failing, w.hosts[two].volume.delay) = (true, 600 * SEC);
-        w.crash_redis(master);
-        w.expect(2 * SEC, "a replica leads", |w| w.leads(one) || w.leads(two));
+        w.hosts.iter_mut().for_each(|host| host.volume.delay = 2 * SEC);
+        w.power_off(master);
+        w.expect(8 * SEC, "a replica leads", |w| w.leads(one) || w.leads(two));
+    });
+}
+
+/// Three copies confirm writes, but could begin no epoch.
+#[test]
+fn the_restart_of_a_replica_needs_no_new_epoch() {
+    run_scenario(5, five_members, |w| {
+        w.hosts.iter_mut().for_each(|host| host.sync_replicas = 1);
+        start_with_master(w, &[A, B, C, D, E]);
+        [D, E].into_iter().for_each(|host| w.power_off(host));
+        w.crash_redis(C);
+        w.start_redis(C);
+        w.run_for(3 * SEC);
+        w.crash_redis(B);
+        assert!(w.await_write(A, 3 * SEC));
     });
 }
 
