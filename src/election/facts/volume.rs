@@ -63,8 +63,11 @@ impl Facts {
     /// Records an `INFO` of the local Redis. While the copy is stored, the position of the record
     /// replaces the one in `INFO`, which starts anew with every process (rule 9.3).
     pub(crate) fn record_info_with_volume(&mut self, mut info: ReplicationInfo, now: Time) {
-        let loads_other_data =
-            info.is_loading_from_sidecar() || (info.loading && !info.is_detached());
+        // Redis flushes before it loads a full sync, and that load may fail between two readings.
+        let had_keys = self.local.info().map_or(info.is_attached(), |before| before.keys > 0);
+        let loads_other_data = info.is_loading_from_sidecar()
+            || (info.loading && !info.is_detached())
+            || (had_keys && info.keys == 0);
         self.volume.is_stored &=
             info.role == RedisRole::Replica && !info.has_backlog && !loads_other_data;
         self.volume.recorded &= !info.syncing && !info.loading;

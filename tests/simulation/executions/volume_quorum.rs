@@ -1,6 +1,7 @@
 //! A quorum of volumes is enough in the persistent mode (ELECTION 9.4, 9.9, 9.12).
 
 use hive_election::{AdminResult, Epoch, Input, Term, VolumeInput, WriteLevel};
+use hive_simulation::history::Dataset;
 use hive_simulation::network::PathState;
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
@@ -331,6 +332,21 @@ fn sync_replicas_is_raised_in_an_outage(w: &mut World) {
     write_without(w, A, &[C, D, E]);
     w.hosts.iter_mut().for_each(|host| host.sync_replicas = 2);
     assert_no_loss_through(w, &[C, D, E]);
+}
+
+/// The full syncs fail after the flush, as with a master of a newer Redis, which then vanishes.
+#[test]
+fn a_stored_copy_that_redis_has_flushed_no_longer_counts() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, one, two] = start(w);
+        w.cut_all_power();
+        w.config.transfer_time = (20 * SEC, 21 * SEC);
+        w.start_all(50 * MS);
+        w.run_for(4 * SEC);
+        w.power_off(master);
+        [one, two].into_iter().for_each(|host| w.hosts[host].redis.data = Dataset::EMPTY);
+        assert_waits_for_the_others(w, &[one, two]);
+    });
 }
 
 #[test]
