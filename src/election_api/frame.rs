@@ -211,6 +211,11 @@ impl Heartbeat {
         self.copy.is_some_and(|copy| copy.is_complete())
     }
 
+    /// Whether the sender has no volume, or one that records its copy in time.
+    pub fn is_recorded(&self) -> bool {
+        self.volume.as_ref().is_none_or(|volume| volume.recorded)
+    }
+
     pub fn is_in_sync(&self) -> bool {
         self.copy.is_some_and(|copy| copy.in_sync)
     }

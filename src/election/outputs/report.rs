@@ -190,7 +190,7 @@ impl Election {
                 heard: facts.heard(node).is_some(),
                 redis: heartbeat.redis.filter(|_| !heartbeat.witness),
                 redis_responsive: heartbeat.redis_responsive,
-                unrecorded: heartbeat.volume.as_ref().is_some_and(|volume| !volume.recorded),
+                unrecorded: !heartbeat.is_recorded(),
                 copy_counts: heartbeat.sync.copy.counts(),
                 listed: listed.contains_key(&node),
                 in_dns_for: listed.get(&node).copied().flatten(),

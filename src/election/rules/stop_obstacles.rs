@@ -161,8 +161,7 @@ fn node_facts(
             && heartbeat.sync.copy.counts()
             && can_confirm(heartbeat.copy),
         keeps_copy: keeping.contains(&id),
-        is_usable: !heartbeat.reports_unreachable(id)
-            && heartbeat.volume.as_ref().is_none_or(|volume| volume.recorded),
+        is_usable: !heartbeat.reports_unreachable(id) && heartbeat.is_recorded(),
         copy: heartbeat.copy,
     });
     let own = NodeFacts {

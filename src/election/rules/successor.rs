@@ -126,7 +126,7 @@ pub(crate) fn objection(
             && copy.term.is_none_or(|term| term.data_version >= version)
     };
     let is_unrecorded = || match peer {
-        Some(heartbeat) => heartbeat.volume.as_ref().is_some_and(|volume| !volume.recorded),
+        Some(heartbeat) => !heartbeat.is_recorded(),
         None => volume::is_unrecorded(facts, pause),
     };
     Some(if is_planned && peer.is_some() && !facts.is_reachable(node) {

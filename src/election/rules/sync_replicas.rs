@@ -482,7 +482,8 @@ impl SyncReplicas {
                 let info = copy.info;
                 info.replid == replid && info.offset >= offset && copy.has_term_epoch(epoch)
             });
-            has_position && heartbeat.sync.copy.counts()
+            // A copy that is only in memory could count again with its earlier files.
+            has_position && heartbeat.sync.copy.counts() && heartbeat.is_recorded()
         });
         holders.count() >= replicas as usize
     }
