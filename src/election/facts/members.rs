@@ -92,6 +92,12 @@ impl Facts {
         own.data_members().filter(move |name| **name != own.name).map(String::as_str)
     }
 
+    /// The settings of this node, of all that it hears, and of a last leader that conflicts with them.
+    pub(crate) fn known_memberships(&self) -> impl Iterator<Item = &Membership> {
+        let heard = self.heartbeats().map(|(_, _, it)| &it.membership);
+        heard.chain([&self.membership]).chain(&self.outvoted_by).map(|it| &**it)
+    }
+
     /// The data members in the records of the stored copies that rank.
     pub(crate) fn recorded_member_lists(&self) -> impl Iterator<Item = &Vec<String>> {
         let heard = self.heartbeats().filter_map(|(_, _, it)| Some(&it.volume.as_ref()?.members));

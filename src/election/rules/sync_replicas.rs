@@ -772,7 +772,7 @@ fn is_own_epoch(facts: &Facts, epoch: Epoch) -> bool {
 /// least one of them must have every such write.
 fn copy_shortage(facts: &Facts, participants: &[Participant]) -> Option<CopyShortage> {
     // If everybody on every list takes part, it does not matter that the lists conflict.
-    let lists = member_lists(facts).chain(participants.iter().map(|it| it.membership));
+    let lists = facts.known_memberships();
     if lists
         .flat_map(Membership::data_members)
         .all(|name| takes_part(facts, participants.iter(), name))
