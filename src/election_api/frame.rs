@@ -160,7 +160,7 @@ pub struct Heartbeat {
     /// The sender lets stored copies count (rule 9.12). Since protocol 1.11; `false` from an older
     /// node, and with `--wait-for-all-volumes`.
     pub counts_stored_copies: bool,
-    /// The record from which the hive last started while a member was missing, with the epoch of that
+    /// The record from which the hive started while a member was missing, with the epoch of that
     /// start (rule 9.9). Since protocol 1.11.
     pub started_from: Option<Position>,
 }

@@ -103,15 +103,19 @@ impl Facts {
         self.volume.counts_until.filter(|_| !ablated!(self, volume_count_unsynced))
     }
 
-    /// The record from which the hive last started without a member, with the epoch of that start.
+    /// The record from which the hive started without a member, with the epoch of that start.
     pub(crate) fn started_from(&self) -> Option<Position> {
         self.started_from
     }
 
-    /// Adopts the newest such start among `own` and those that the peers report.
+    /// Adopts the earliest such start among `own` and those that the peers report, until all members
+    /// have copied the master.
     pub(crate) fn refresh_started_from(&mut self, own: Option<Position>) {
         let heard = self.heartbeats().filter_map(|(_, _, it)| it.started_from);
-        self.started_from = heard.chain(self.started_from).chain(own).max_by_key(|it| it.epoch);
+        let earliest = heard.chain(self.started_from).chain(own).min_by_key(|it| it.epoch);
+        let is_whole =
+            || self.absent_members().count() == 0 && self.all_copies().all(|it| it.in_sync);
+        self.started_from = earliest.filter(|_| !is_whole());
     }
 
     /// Whether this node confirms only what it has recorded (rule 9.8).

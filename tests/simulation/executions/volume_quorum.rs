@@ -157,6 +157,15 @@ fn a_later_copy_returns(w: &mut World) {
     for (missing, present, kept) in [(master, [one, two], 1), (two, [master, one], 0)] {
         w.start_hosts(&present);
         assert!(w.await_write(one, VOLUME_WAIT + 5 * SEC));
+        // A later promotion of a stored copy must not hide the first one.
+        let leader = w.agreed_master().expect("the nodes agree");
+        w.write_some(leader, 1);
+        w.block_redis_port(present[0] + present[1] - leader, leader, PathState::Dropped);
+        w.write_some(leader, 1);
+        w.crash_node(leader);
+        w.heal_network();
+        w.start_node(leader);
+        assert!(w.await_write(one, 5 * SEC));
         restart_without_loss(w);
         assert_eq!(w.hosts[missing].volume.kept.len(), kept);
         w.run_for(2 * SEC);
