@@ -445,7 +445,10 @@ impl LocalRedis {
         if is_new_copy && copy_state(info) == CopyState::Complete {
             self.term = match previous_state {
                 None => None,
-                Some(_) if replica => self.sync_origin.and_then(|origin| origin.term),
+                // A successor may be promoted before its node has seen the load end.
+                Some(state) if replica || state == CopyState::Loading => {
+                    self.sync_origin.and_then(|origin| origin.term)
+                }
                 Some(_) => Some(Term::default()),
             };
         }
