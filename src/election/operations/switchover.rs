@@ -131,7 +131,7 @@ impl Election {
             return conflict(String::from("the master does not answer, or is busy with a script"));
         }
         let by_operator = !matches!(initiator, SwitchoverInitiator::Leader(_));
-        let to = successor::choose(&self.facts, &self.sync, &self.pause, to, by_operator)
+        let to = successor::choose(&self.facts, &self.sync, to, by_operator)
             .map_err(|reason| (AdminResult::Ineligible, reason))?;
         let Some((redis, run_id)) = self.facts.redis_run_of(to) else {
             return Err((AdminResult::Ineligible, format!("the Redis of {to} does not answer")));
@@ -170,7 +170,7 @@ impl Election {
             if let MoveReason::BetterReach(node, text) = *reason {
                 return self.switch_over_for_reach(node, text);
             }
-            if successor::choose(&self.facts, &self.sync, &self.pause, None, false).is_ok()
+            if successor::choose(&self.facts, &self.sync, None, false).is_ok()
                 && self.switch_over(reason.clone()).is_ok()
                 && reasons.contains(&MoveReason::CannotRecord)
             {

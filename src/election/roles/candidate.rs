@@ -230,8 +230,7 @@ impl Election {
         // A peer that has voted for another node never received the transfer. This node may learn of
         // the step-down through a third node before its own transfer arrives.
         let vote = facts.heartbeat(successor).and_then(|heartbeat| heartbeat.voted_for);
-        let objection =
-            successor::objection(facts, &self.sync, &self.pause, successor, Succession::StepDown);
+        let objection = successor::objection(facts, &self.sync, successor, Succession::StepDown);
         (objection.is_none() && vote.is_none_or(|it| it.candidate == successor))
             .then_some(successor)
     }
@@ -277,7 +276,7 @@ impl Election {
     /// Requests votes if this node ranks first. Otherwise waits a limited time for the better
     /// candidate (rule 4.4).
     fn request_votes_or_defer(&mut self, now: Time) {
-        let own = candidacy::rank_of(&self.facts, &self.sync, &self.pause, self.facts.settings.me);
+        let own = candidacy::rank_of(&self.facts, &self.sync, self.facts.settings.me);
         if let Some(best) = self.best_candidate_above(&own) {
             return self.defer_to_candidate(best, now);
         }
@@ -296,7 +295,7 @@ impl Election {
         let ranking = ranking::order(&self.facts);
         let others = candidacy::peer_candidates(&self.facts, &self.pause)
             .filter(|node| !candidate.is_excluded(*node))
-            .map(|node| candidacy::rank_of(&self.facts, &self.sync, &self.pause, node));
+            .map(|node| candidacy::rank_of(&self.facts, &self.sync, node));
         let above = others.filter(|other| {
             ranking::compare_ranks(&self.facts, &ranking, other, own) == Ordering::Greater
         });
@@ -613,13 +612,7 @@ impl Election {
         let ranking = ranking::order_in(&self.facts, version);
         // The vote shows that the Redis answers, even if the last heartbeat does not.
         let failed = |node| {
-            let found = successor::objection(
-                &self.facts,
-                &self.sync,
-                &self.pause,
-                node,
-                Succession::Election,
-            );
+            let found = successor::objection(&self.facts, &self.sync, node, Succession::Election);
             matches!(found, Some(Objection::Promotion(_)))
         };
         let is_better = |copy: &DataCopy| ranking.compare(copy, own) == Ordering::Greater;

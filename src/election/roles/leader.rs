@@ -105,18 +105,11 @@ impl Election {
     fn refresh_move_reasons(&mut self) -> Option<Vec<MoveReason>> {
         let Election { facts, sync, pause, recorder, reach, role, .. } = self;
         if !pause.is_on() && role.switchover().is_none() {
-            reach.refresh(facts, sync, pause);
+            reach.refresh(facts, sync);
         }
         let (is_switching, leader) = (role.switchover_may_have_demoted(), role.leader_mut()?);
-        leader.move_reasons = master_move::reasons(
-            facts,
-            sync,
-            pause,
-            recorder,
-            reach,
-            is_switching,
-            leader.first_seq,
-        );
+        leader.move_reasons =
+            master_move::reasons(facts, sync, recorder, reach, is_switching, leader.first_seq);
         Some(leader.move_reasons.clone())
     }
 
@@ -144,14 +137,8 @@ impl Election {
             heartbeat.redis == Some(leadership.master.addr)
                 && heartbeat.follows(&leadership)
                 && is_master
-                && successor::objection(
-                    &self.facts,
-                    &self.sync,
-                    &self.pause,
-                    *node,
-                    Succession::SameMaster,
-                )
-                .is_none()
+                && successor::objection(&self.facts, &self.sync, *node, Succession::SameMaster)
+                    .is_none()
         });
         let Some((successor, peer, _)) = master_node else { return stays };
         // The successor's lease counts from a frame of its own that this node has confirmed.

@@ -196,9 +196,8 @@ impl Election {
         {
             return Err(VoteRefusalReason::BetterCandidate(facts.settings.me));
         }
-        let candidate =
-            candidacy::rank_of(facts, &self.sync, &self.pause, from).with_request(request);
-        let own = candidacy::rank_of(facts, &self.sync, &self.pause, facts.settings.me);
+        let candidate = candidacy::rank_of(facts, &self.sync, from).with_request(request);
+        let own = candidacy::rank_of(facts, &self.sync, facts.settings.me);
         if ranking::is_better_than_candidate(facts, &own, &candidate, version)
             && !self.pause.blocks_own_candidacy(facts, &self.sync)
         {

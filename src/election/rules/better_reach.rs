@@ -4,7 +4,7 @@
 
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
-use crate::rules::{PauseState, Succession, SyncReplicas, successor};
+use crate::rules::{Succession, SyncReplicas, successor};
 use crate::timers::{IN_SYNC_WINDOW, REACH_SWITCHOVER_COOLDOWN, RECEIVING_WINDOW};
 use crate::{NodeId, Settings, Time};
 
@@ -28,11 +28,11 @@ fn redis_user_count(facts: &Facts, node: NodeId) -> usize {
 
 impl ReachTracker {
     /// Notes which follower is better connected than this leader.
-    pub(crate) fn refresh(&mut self, facts: &Facts, sync: &SyncReplicas, pause: &PauseState) {
+    pub(crate) fn refresh(&mut self, facts: &Facts, sync: &SyncReplicas) {
         let now = facts.now();
         // Do not hand over while the master does not answer. No node can use it then, but it gets
         // the whole `--redis-timeout` to recover.
-        let ahead = self.find_better_connected_follower(facts, sync, pause);
+        let ahead = self.find_better_connected_follower(facts, sync);
         let Some((node, reason)) = ahead.filter(|_| facts.is_master_responsive()) else {
             return self.forget_follower();
         };
@@ -64,7 +64,6 @@ impl ReachTracker {
         &self,
         facts: &Facts,
         sync: &SyncReplicas,
-        pause: &PauseState,
     ) -> Option<(NodeId, &'static str)> {
         facts.role.own_leadership().filter(|own| own.master.addr == facts.settings.redis)?;
         let now = facts.now();
@@ -75,7 +74,7 @@ impl ReachTracker {
                 peer.in_sync_at().is_some_and(|at| now.since(at) < IN_SYNC_WINDOW);
             let complete = heartbeat.has_complete_copy();
             let eligible = heartbeat.priority > 0
-                && successor::objection(facts, sync, pause, node, Succession::StepDown).is_none()
+                && successor::objection(facts, sync, node, Succession::StepDown).is_none()
                 && complete
                 && recently_in_sync;
             if eligible && facts.is_redis_unreachable() {
@@ -133,7 +132,7 @@ mod tests {
         let mut due_at = |ms, reach| {
             facts.advance_to(ms);
             facts.hear_member(2, |it| it.reach = reach);
-            tracker.refresh(&facts, &SyncReplicas::new(), &PauseState::default());
+            tracker.refresh(&facts, &SyncReplicas::new());
             tracker.due_follower(&facts).map(|(node, _)| node)
         };
         assert_eq!([due_at(0, 2), due_at(500, 1), due_at(600, 2), due_at(1_599, 2)], [None; 4]);

@@ -12,14 +12,8 @@ use crate::timers::PROMOTION_RETRY_DELAY;
 use crate::{CopyState, Epoch, NodeId, NodeRole, WaitKind, WaitReason};
 
 /// The rank of this node, or of a heard peer, as a candidate.
-pub(crate) fn rank_of(
-    facts: &Facts,
-    sync: &SyncReplicas,
-    pause: &PauseState,
-    node: NodeId,
-) -> CandidateRank {
-    let cannot_promote =
-        successor::objection(facts, sync, pause, node, Succession::Election).is_some();
+pub(crate) fn rank_of(facts: &Facts, sync: &SyncReplicas, node: NodeId) -> CandidateRank {
+    let cannot_promote = successor::objection(facts, sync, node, Succession::Election).is_some();
     match facts.heartbeat(node) {
         Some(heartbeat) => ranking::peer_rank(node, heartbeat, cannot_promote),
         None => ranking::rank_of_own(

@@ -11,8 +11,7 @@ use crate::facts::Facts;
 use crate::facts::step_downs::CopyKey;
 use crate::facts::terms::is_complete_replica;
 use crate::rules::{
-    PauseState, ReachTracker, Recorder, Succession, SyncReplicas, compat, ranking, stored_copy,
-    successor,
+    ReachTracker, Recorder, Succession, SyncReplicas, compat, ranking, stored_copy, successor,
 };
 use crate::timers::NEW_REPLICA_TIMEOUT;
 use crate::{Cause, DataCopy, Master, NodeId, NodeRole, RedisRole, ReplicationInfo, Term};
@@ -67,7 +66,6 @@ impl MoveReason {
 pub(crate) fn reasons(
     facts: &Facts,
     sync: &SyncReplicas,
-    pause: &PauseState,
     recorder: &Recorder,
     reach: &ReachTracker,
     is_switching: bool,
@@ -76,8 +74,8 @@ pub(crate) fn reasons(
     let is_local = facts.has_local_master();
     let reasons = [
         loss_reason(facts, is_switching).map(MoveReason::Lost),
-        find_restored_peer(facts, sync, pause).map(MoveReason::Restore),
-        find_better_copy(facts, sync, pause, first_seq).map(MoveReason::BetterCopy),
+        find_restored_peer(facts, sync).map(MoveReason::Restore),
+        find_better_copy(facts, sync, first_seq).map(MoveReason::BetterCopy),
         facts.role.is_stopping().then_some(MoveReason::Stopping),
         (!is_local).then_some(MoveReason::NoSidecar),
         (is_local && facts.settings.priority == 0).then_some(MoveReason::LowPriority),
@@ -90,7 +88,7 @@ pub(crate) fn reasons(
 }
 
 /// A follower whose detached copy outranks the master's because it comes from a later restore.
-fn find_restored_peer(facts: &Facts, sync: &SyncReplicas, pause: &PauseState) -> Option<NodeId> {
+fn find_restored_peer(facts: &Facts, sync: &SyncReplicas) -> Option<NodeId> {
     let data_version = |term: Option<Term>| term.unwrap_or_default().data_version;
     let master =
         facts.master_copy().filter(|_| facts.has_local_master() && facts.is_master_responsive())?;
@@ -102,7 +100,7 @@ fn find_restored_peer(facts: &Facts, sync: &SyncReplicas, pause: &PauseState) ->
     };
     let found = facts.reachable().find(|(node, _, heartbeat)| {
         heartbeat.copy.is_some_and(is_newer)
-            && successor::objection(facts, sync, pause, *node, Succession::Restore).is_none()
+            && successor::objection(facts, sync, *node, Succession::Restore).is_none()
     });
     found.map(|(node, _, _)| node).filter(|_| compat::ranks_by_term(facts))
 }
@@ -112,12 +110,7 @@ fn find_restored_peer(facts: &Facts, sync: &SyncReplicas, pause: &PauseState) ->
 ///
 /// Its copy must have been read after this node's promotion, and the master's copy after that.
 /// Otherwise an outdated reading could make the master look worse.
-fn find_better_copy(
-    facts: &Facts,
-    sync: &SyncReplicas,
-    pause: &PauseState,
-    first_seq: u64,
-) -> Option<CopyKey> {
+fn find_better_copy(facts: &Facts, sync: &SyncReplicas, first_seq: u64) -> Option<CopyKey> {
     if ablated!(facts, no_step_down_for_better_copy | ignore_data_in_rank)
         || is_awaiting_replica(facts)
     {
@@ -144,7 +137,7 @@ fn find_better_copy(
             && is_read_in_order
             && !is_behind
             && !step_downs.any(|it| it.leader == node && it.successor == Some(me))
-            && successor::objection(facts, sync, pause, node, Succession::Election).is_none()
+            && successor::objection(facts, sync, node, Succession::Election).is_none()
             && ranking::order(facts).compare(&copy, &master).is_gt()
             && !stored_copy::would_erase_writes(facts, sync, &copy);
         (is_better && facts.step_downs.may_step_down_for(&key, facts.now())).then_some(key)
@@ -215,9 +208,8 @@ mod tests {
         let (sync, recorder) = (SyncReplicas::new(), Recorder::default());
         facts.join_leader(1);
         facts.local.record_info(replication_info(1, Some(2)), facts.now());
-        let (pause, reach) = (PauseState::default(), ReachTracker::default());
-        let reasons =
-            |is_switching| reasons(&facts, &sync, &pause, &recorder, &reach, is_switching, 0);
+        let reach = ReachTracker::default();
+        let reasons = |is_switching| reasons(&facts, &sync, &recorder, &reach, is_switching, 0);
         assert_eq!(reasons(true), [MoveReason::LowPriority]);
         assert_eq!(reasons(false)[0].cause(), Cause::RedisLost);
     }

@@ -208,7 +208,7 @@ fn stop_obstacles(
             let objections = ready.map(|it| {
                 let succession =
                     if has_master { Succession::Switchover } else { Succession::Election };
-                successor::objection(facts, sync, pause, it.id, succession)
+                successor::objection(facts, sync, it.id, succession)
                     .map(|found| found.describe(it.id))
             });
             let objections: Option<Vec<String>> = objections.collect();

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
-use crate::rules::{CandidateRank, PauseState, SyncReplicas, ranking, sync_replicas, volume};
+use crate::rules::{CandidateRank, SyncReplicas, ranking, sync_replicas, volume};
 use crate::timers::PROMOTION_FAILURE_RETENTION;
 use crate::{DataCopy, NodeId};
 
@@ -40,7 +40,6 @@ pub(crate) enum Objection {
     Stopping,
     Promotion(PromotionObstacle),
     RedisSilent,
-    LoadStalled,
     IsMaster,
     OtherLeader,
     Incomplete,
@@ -66,33 +65,27 @@ pub(crate) enum PromotionObstacle {
 
 impl Objection {
     pub(crate) fn describe(self, node: NodeId) -> String {
-        use PromotionObstacle::{CannotConfirm, Discarded, FailedRecently, Reported};
-        match self {
-            Objection::NotHeard => format!("{node} is not heard"),
-            Objection::HeardOneWay => format!("{node} does not hear this node"),
-            Objection::CopyLost => format!("the copy of {node} does not count yet"),
-            Objection::NotListed => format!("{node} is not in the --members of all nodes"),
-            Objection::ConflictingMembers => {
-                format!("{node} has --members or a --quorum that conflict with this node's")
-            }
-            Objection::Witness => format!("{node} is a witness"),
-            Objection::Stopping => format!("{node} is stopping"),
-            Objection::Promotion(PromotionObstacle::Unreachable) => {
-                format!("other nodes cannot use the Redis of {node}")
-            }
-            Objection::Promotion(FailedRecently | Reported) => {
-                format!("{node} could not be promoted recently")
-            }
-            Objection::Promotion(CannotConfirm) => format!("{node} cannot confirm writes"),
-            Objection::RedisSilent => format!("{node} has a Redis that does not answer"),
-            Objection::IsMaster => format!("the Redis of {node} is already the master"),
-            Objection::OtherLeader => format!("{node} does not follow this leader"),
-            Objection::Promotion(PromotionObstacle::LoadsOtherData | Discarded)
-            | Objection::LoadStalled
-            | Objection::Incomplete => format!("{node} has no complete copy"),
-            Objection::NotInSync => format!("the copy of {node} is not in sync"),
-            Objection::Unrecorded => format!("the copy of {node} is not on its volume yet"),
-        }
+        use Objection::*;
+        use PromotionObstacle::*;
+        let template = match self {
+            NotHeard => "{} is not heard",
+            HeardOneWay => "{} does not hear this node",
+            CopyLost => "the copy of {} does not count yet",
+            NotListed => "{} is not in the --members of all nodes",
+            ConflictingMembers => "{} has --members or a --quorum that conflict with this node's",
+            Witness => "{} is a witness",
+            Stopping => "{} is stopping",
+            Promotion(Unreachable) => "other nodes cannot use the Redis of {}",
+            Promotion(FailedRecently | Reported) => "{} could not be promoted recently",
+            Promotion(CannotConfirm) => "{} cannot confirm writes",
+            RedisSilent => "{} has a Redis that does not answer",
+            IsMaster => "the Redis of {} is already the master",
+            OtherLeader => "{} does not follow this leader",
+            Promotion(LoadsOtherData | Discarded) | Incomplete => "{} has no complete copy",
+            NotInSync => "the copy of {} is not in sync",
+            Unrecorded => "the copy of {} is not on its volume yet",
+        };
+        template.replace("{}", &format!("{node}"))
     }
 }
 
@@ -100,7 +93,6 @@ impl Objection {
 pub(crate) fn objection(
     facts: &Facts,
     sync: &SyncReplicas,
-    pause: &PauseState,
     node: NodeId,
     succession: Succession,
 ) -> Option<Objection> {
@@ -125,10 +117,8 @@ pub(crate) fn objection(
         (copy.in_sync || (copy.info.link_up && copy.info.upstream == master))
             && copy.term.is_none_or(|term| term.data_version >= version)
     };
-    let is_unrecorded = || match peer {
-        Some(heartbeat) => !heartbeat.is_recorded(),
-        None => volume::is_unrecorded(facts, pause),
-    };
+    let is_recorded = !facts.settings.persistence || volume::record_of_copy(facts).is_some();
+    let is_recorded = peer.map_or(is_recorded, Heartbeat::is_recorded);
     Some(if is_planned && peer.is_some() && !facts.is_reachable(node) {
         Objection::HeardOneWay
     } else if peer.map_or(facts.settings.witness, |it| it.witness) {
@@ -147,21 +137,19 @@ pub(crate) fn objection(
         Objection::CopyLost
     } else if !peer.map_or(facts.local.is_responsive(), |it| it.redis_responsive) {
         Objection::RedisSilent
-    } else if peer.is_none() && facts.is_local_load_stalled() {
-        Objection::LoadStalled
+    } else if (is_planned && copy.is_none()) || (peer.is_none() && facts.is_local_load_stalled()) {
+        Objection::Incomplete
     } else if !is_planned {
         return None;
     } else if peer.map_or(Some(facts.settings.redis), |it| it.redis) == master {
         Objection::IsMaster
     } else if !facts.leadership().is_some_and(|own| peer.is_none_or(|it| it.follows(&own))) {
         Objection::OtherLeader
-    } else if copy.is_none() {
-        Objection::Incomplete
     } else if succession == Succession::Restore {
         return None;
     } else if !copy.is_some_and(is_current) {
         Objection::NotInSync
-    } else if is_unrecorded() && !ablated!(facts, volume_unrecorded_successor) {
+    } else if !is_recorded && !ablated!(facts, volume_unrecorded_successor) {
         Objection::Unrecorded
     } else {
         return None;
@@ -203,14 +191,13 @@ fn reported_promotion_obstacle(node: NodeId, heartbeat: &Heartbeat) -> Option<Pr
 pub(crate) fn choose(
     facts: &Facts,
     sync: &SyncReplicas,
-    pause: &PauseState,
     to: Option<NodeId>,
     by_operator: bool,
 ) -> Result<NodeId, String> {
     // A leader that chose the successor itself has already considered the priority.
     let accepts_standby = if to.is_some() { !by_operator } else { facts.role.is_stopping() };
     let check = |node| {
-        if let Some(objection) = objection(facts, sync, pause, node, Succession::Switchover) {
+        if let Some(objection) = objection(facts, sync, node, Succession::Switchover) {
             return Err(objection.describe(node));
         }
         let (rank, age_ms) = match facts.heartbeat(node) {
@@ -259,9 +246,9 @@ mod tests {
         facts.join_leader(1);
         let mut refused = |change: fn(&mut Heartbeat), reason| {
             facts.hear_member(2, change);
-            let (sync, pause) = (SyncReplicas::new(), PauseState::default());
+            let sync = SyncReplicas::new();
             let ways = [Election, SameMaster, StepDown, Restore, Switchover].into_iter();
-            ways.filter(|it| objection(&facts, &sync, &pause, node_id(2), *it) == Some(reason))
+            ways.filter(|it| objection(&facts, &sync, node_id(2), *it) == Some(reason))
                 .collect::<Vec<_>>()
         };
         let failed = Objection::Promotion(PromotionObstacle::Reported);
@@ -285,7 +272,7 @@ mod tests {
         facts.join_leader(1);
         let mut choice = |change: fn(&mut Heartbeat)| {
             facts.hear_member(2, change);
-            choose(&facts, &SyncReplicas::new(), &PauseState::default(), None, false).ok()
+            choose(&facts, &SyncReplicas::new(), None, false).ok()
         };
         assert_eq!(choice(|_| {}), Some(node_id(2)));
         assert_eq!(choice(|it| it.stopping = true), None);

@@ -263,12 +263,14 @@ pub(crate) fn is_unrecorded(facts: &Facts, pause: &PauseState) -> bool {
 /// After a full sync the record keeps its position until the master announces a new one. A
 /// restore or a takeover that it does not show yet would be lost in an outage.
 pub(crate) fn is_recorded(facts: &Facts, pause: &PauseState) -> bool {
+    record_of_copy(facts).is_some_and(|record| record.site_takeovers >= pause.takeover().counter)
+}
+
+/// The record, if the volume has the running copy and the record shows its last restore.
+pub(crate) fn record_of_copy(facts: &Facts) -> Option<&Record> {
     let data_version = facts.local.term().map(|term| term.data_version);
-    facts.volume.record().is_some_and(|record| {
-        facts.volume.holds_running_copy()
-            && Some(record.position.term.data_version) >= data_version
-            && record.site_takeovers >= pause.takeover().counter
-    })
+    let record = facts.volume.record().filter(|_| facts.volume.holds_running_copy());
+    record.filter(|record| Some(record.position.term.data_version) >= data_version)
 }
 
 /// Whether an outage would still undo a restore, because a sound volume lacks the new data.
