@@ -133,21 +133,37 @@ impl Election {
         let by_operator = !matches!(initiator, SwitchoverInitiator::Leader(_));
         let to = successor::choose(&self.facts, &self.sync, to, by_operator)
             .map_err(|reason| (AdminResult::Ineligible, reason))?;
-        let Some((redis, run_id)) = self.facts.redis_run_of(to) else {
-            return Err((AdminResult::Ineligible, format!("the Redis of {to} does not answer")));
-        };
-        let switchover = Switchover::new(to, redis, run_id, initiator, self.facts.now());
-        if let Some(leader) = self.role.leader_mut() {
-            leader.switchover = Some(switchover);
-        }
+        self.report_phase(Phase::Prepare);
+        self.begin_switchover(to, initiator, &describe_version_risk(&self.facts, to));
+        Ok(())
+    }
+
+    /// `successor` has passed [`successor::objection`], so its Redis is known.
+    fn begin_switchover(
+        &mut self,
+        successor: NodeId,
+        initiator: SwitchoverInitiator,
+        remark: &str,
+    ) {
+        let (now, Some(leader)) = (self.facts.now(), self.role.leader_mut()) else { return };
+        leader.switchover = self.facts.redis_run_of(successor).map(|(redis, run_id)| Switchover {
+            successor,
+            redis,
+            run_id,
+            initiator,
+            started_at: now,
+            step: SwitchoverStep::CheckingSuccessor,
+            held_peers: BTreeSet::new(),
+            successor_probed: false,
+            pending_order: None,
+            order_sent_at: now,
+            order_result: None,
+        });
         // The next tick takes the first step. Without this request it might not come before the
         // next heartbeat.
         self.facts.clock.request_tick();
-        let description =
-            format!("the master moves to {to}{}", describe_version_risk(&self.facts, to));
-        self.report_phase(Phase::Prepare);
+        let description = format!("the master moves to {successor}{remark}");
         self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), description);
-        Ok(())
     }
 
     /// Starts a switchover to the best successor for a reason of this leader. After a refusal, the
@@ -183,15 +199,9 @@ impl Election {
     /// Starts a switchover to a follower with restored data, which ranks above all other data and
     /// so needs no election (rule 2.11). If it fails, the leader steps down for that copy (rule 4.8).
     pub(crate) fn switch_over_to_restored(&mut self, successor: NodeId) {
-        let Some((redis, run_id)) = self.facts.redis_run_of(successor) else { return };
-        let (initiator, now) =
-            (SwitchoverInitiator::Leader(MoveReason::Restore(successor)), self.facts.now());
-        if let Some(leader) = self.role.leader_mut() {
-            leader.switchover = Some(Switchover::new(successor, redis, run_id, initiator, now));
-        }
-        let description = format!("the master moves to {successor}, which has restored data");
-        self.report(EventKind::SwitchoverStep, self.facts.epochs.joined(), description);
-        self.broadcast_hold(now);
+        let initiator = SwitchoverInitiator::Leader(MoveReason::Restore(successor));
+        self.begin_switchover(successor, initiator, ", which has restored data");
+        self.broadcast_hold(self.facts.now());
     }
 
     fn switch_over_for_reach(&mut self, node: NodeId, reason: &'static str) -> Option<RoleChange> {
@@ -263,12 +273,12 @@ impl Election {
                 self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(offset, now));
             }
             SwitchoverStep::AwaitingFinalOffset(offset, _)
-                if self.poll_ready_to_transfer(offset, now) =>
+                if self.poll_successor_offset(offset, now) =>
             {
                 return self.transfer_leadership();
             }
             SwitchoverStep::RollingBack(rollback, since) => {
-                return self.advance_rollback(rollback, since, now);
+                return self.advance_rollback(rollback, since);
             }
             SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {}
         }
@@ -331,10 +341,8 @@ impl Election {
             (None, state) => {
                 // If the probe has timed out, another one may still be answered in time.
                 let is_silent = state == Some(RedisState::Silent);
-                self.probe(
-                    redis,
-                    if is_silent { now - SUCCESSOR_PROBE_INTERVAL } else { started_at },
-                );
+                let since = if is_silent { now - SUCCESSOR_PROBE_INTERVAL } else { started_at };
+                self.probe(redis, since);
                 return None;
             }
         };
@@ -409,7 +417,7 @@ impl Election {
         if switchover.is_for_restore() {
             // With `--sync-replicas` the transfer waits until the members have stored the epoch.
             // The result stays, so that the next tick tries again.
-            return self.transfer_to_restored();
+            return self.transfer_leadership();
         }
         (switchover.step, switchover.order_result) =
             (SwitchoverStep::CatchingUp(offset, now), None);
@@ -442,14 +450,6 @@ impl Election {
         false
     }
 
-    /// Whether the successor has every byte, and its epoch may begin.
-    fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
-        let successor = self.role.switchover().map(|switchover| switchover.successor);
-        let epoch_ready =
-            successor.is_some_and(|successor| self.try_begin_epoch(successor).is_some());
-        self.poll_successor_offset(offset, now) && epoch_ready
-    }
-
     fn probe_successor(&mut self, now: Time) {
         if let Some(redis) = self.role.switchover().map(|switchover| switchover.redis)
             && redis != self.facts.settings.redis
@@ -463,6 +463,7 @@ impl Election {
     fn transfer_leadership(&mut self) -> Option<RoleChange> {
         let (leadership, switchover) = self.facts.leadership().zip(self.role.switchover())?;
         let Switchover { successor, redis, run_id, .. } = *switchover;
+        let is_for_restore = switchover.is_for_restore();
         let (cause, motive) = match &switchover.initiator {
             SwitchoverInitiator::Leader(it) => (it.cause(), format!("{}, and ", it.describe())),
             _ => (Cause::Planned, String::new()),
@@ -473,6 +474,16 @@ impl Election {
         }
         let master = Master { addr: redis, run_id, ..leadership.master };
         let transfer = self.send_transfer(successor, epoch, master)?;
+        if is_for_restore {
+            let reason = format!("{successor} has restored data");
+            return Some(RoleChange::HandOver(
+                cause,
+                reason,
+                successor,
+                transfer,
+                OldMaster::Deposed,
+            ));
+        }
         if self.facts.is_acting_leader() {
             // The old master may have no sidecar that could attach it to the successor, so this
             // acting leader does it. That is safe now, because both servers have the same data.
@@ -480,16 +491,6 @@ impl Election {
         }
         let reason = format!("{motive}hands the leadership to {successor}, which has every byte");
         Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Serves))
-    }
-
-    /// Transfers the leadership to the node with restored data, and detaches the old master.
-    fn transfer_to_restored(&mut self) -> Option<RoleChange> {
-        let Switchover { successor, redis, run_id, .. } = *self.role.switchover()?;
-        let epoch = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)?;
-        let master = Master { addr: redis, run_id, ..self.facts.master()? };
-        let transfer = self.send_transfer(successor, epoch, master)?;
-        let (cause, reason) = (Cause::BetterCopy, format!("{successor} has restored data"));
-        Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Deposed))
     }
 
     /// Sends the master an order whose result the switchover waits for.
@@ -571,13 +572,8 @@ impl Election {
     }
 
     /// Promotes the master again and resumes its writes, with retries. Steps down if that fails.
-    fn advance_rollback(
-        &mut self,
-        rollback: Rollback,
-        since: Time,
-        now: Time,
-    ) -> Option<RoleChange> {
-        let switchover = self.role.switchover_mut()?;
+    fn advance_rollback(&mut self, rollback: Rollback, since: Time) -> Option<RoleChange> {
+        let (now, switchover) = (self.facts.now(), self.role.switchover_mut()?);
         let outcome = switchover.order_result.take();
         let (order_pending, duration) =
             (switchover.pending_order.is_some(), now.since(switchover.order_sent_at));
@@ -705,28 +701,6 @@ impl Role {
 }
 
 impl Switchover {
-    fn new(
-        successor: NodeId,
-        redis: RedisAddr,
-        run_id: RunId,
-        initiator: SwitchoverInitiator,
-        now: Time,
-    ) -> Switchover {
-        Switchover {
-            successor,
-            redis,
-            run_id,
-            initiator,
-            started_at: now,
-            step: SwitchoverStep::CheckingSuccessor,
-            held_peers: BTreeSet::new(),
-            successor_probed: false,
-            pending_order: None,
-            order_sent_at: now,
-            order_result: None,
-        }
-    }
-
     fn is_for_restore(&self) -> bool {
         matches!(self.initiator, SwitchoverInitiator::Leader(MoveReason::Restore(_)))
     }
