@@ -543,10 +543,8 @@ impl Election {
         if is_configured {
             self.facts.local.track_stream(self.facts.role.last_master());
             self.facts.refresh_last_write();
-            self.sync.refresh_copy_counted(
-                &self.facts,
-                self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
-            );
+            self.refresh_leaving();
+            self.sync.refresh_copy_counted(&self.facts, self.shutdown.is_leaving());
             self.sync.refresh_required_copies(&self.facts);
         }
     }

@@ -435,18 +435,16 @@ impl KnownPeers {
 
     /// The peer, if a frame arrived within `--peer-timeout` and it is not known to be dead.
     pub(crate) fn heard(&self, node: NodeId, now: Time) -> Option<&KnownPeer> {
-        let peer = self.map.get(&node)?;
-        (peer.dead_since.is_none() && now.since(peer.heard_at) < self.timeout).then_some(peer)
+        self.map.get(&node).filter(|peer| self.is_heard(peer, now))
+    }
+
+    fn is_heard(&self, peer: &KnownPeer, now: Time) -> bool {
+        peer.dead_since.is_none() && now.since(peer.heard_at) < self.timeout
     }
 
     /// All nodes that are heard.
     pub(crate) fn all_heard(&self, now: Time) -> impl Iterator<Item = (NodeId, &KnownPeer)> {
-        self.map
-            .iter()
-            .filter(move |(_, peer)| {
-                peer.dead_since.is_none() && now.since(peer.heard_at) < self.timeout
-            })
-            .map(|(node, peer)| (*node, peer))
+        self.iter().filter(move |(_, peer)| self.is_heard(peer, now))
     }
 
     /// Whether the peer's Redis has made progress in loading within `window`.

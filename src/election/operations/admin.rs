@@ -89,7 +89,7 @@ impl Election {
             let message = format!("{} is already the leader", leadership.leader);
             return Err((AdminResult::Done, message));
         }
-        if self.pending_switchovers.is_full() {
+        if self.pending_switchovers.0.len() >= MAX_PENDING_SWITCHOVERS {
             return Err(conflict("too many requests are waiting"));
         }
         if leadership.leader == self.facts.settings.me {
@@ -193,10 +193,6 @@ fn node_with_ip(facts: &Facts, ip: IpAddr) -> Result<NodeId, (AdminResult, Strin
 }
 
 impl PendingSwitchovers {
-    fn is_full(&self) -> bool {
-        self.0.len() >= MAX_PENDING_SWITCHOVERS
-    }
-
     /// Adds a request to end this leadership. Without a `successor`, the leader chooses one.
     fn add(&mut self, token: u64, leadership: Leadership, successor: Option<NodeId>, now: Time) {
         let (requested_at, outcome) = (now, None);

@@ -11,11 +11,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::facts::Facts;
 use crate::journal_events::EventKind;
-use crate::rules::{
-    MoveReason, PauseState, StayReason, SyncReplicas, ranking, stop_obstacles, volume,
-};
+use crate::rules::{MoveReason, StayReason, ranking, stop_obstacles, volume};
 use crate::timers::COPY_RETIRE_TIMEOUT;
 use crate::{Action, Election, NodeId, RunId, StopObstacle, Time};
 
@@ -33,6 +30,7 @@ pub(crate) struct ShutdownState {
     stay_reason: Option<StayReason>,
     /// Why the last switchover could not begin; empty if it has begun.
     switchover_refusal: String,
+    is_leaving: bool,
     may_exit: bool,
     /// When the driver first called [`Election::confirm_exit`] after the last [`Action::Exit`].
     exit_requested_at: Option<Time>,
@@ -44,7 +42,7 @@ impl Election {
     /// with another copy, because that node may have died together with the last clients.
     pub fn confirm_exit(&mut self) -> bool {
         let now = self.facts.now();
-        let since = self.shutdown.request_exit(now);
+        let since = *self.shutdown.exit_requested_at.get_or_insert(now);
         self.shutdown.may_exit
             && volume::has_final_record(&self.facts, since)
             && (!self.stay_reasons(since).iter().any(StayReason::is_for_data)
@@ -100,6 +98,13 @@ impl Election {
         }
     }
 
+    pub(crate) fn refresh_leaving(&mut self) {
+        let (facts, since) = (&self.facts, self.shutdown.started_at.unwrap_or(self.facts.now()));
+        self.shutdown.is_leaving = facts.role.is_stopping()
+            && stop_obstacles::quorum_needed_reason(facts, &self.sync, &self.pause, since)
+                .is_none();
+    }
+
     fn stay_reasons(&self, since: Time) -> Vec<StayReason> {
         let Election { facts, sync, pause, shutdown, .. } = self;
         let (is_switching, refusal) =
@@ -110,10 +115,8 @@ impl Election {
     /// Whether this stopping node still has to send a heartbeat that reports its copy as lost.
     fn must_announce_retired_copy(&self) -> bool {
         let announced = self.heartbeats.last_sent().is_some_and(|it| !it.sync.copy.counts());
-        self.sync.is_retiring_copy(
-            &self.facts,
-            self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
-        ) && self.facts.local.is_responsive()
+        self.sync.is_retiring_copy(&self.facts, self.shutdown.is_leaving())
+            && self.facts.local.is_responsive()
             && !announced
     }
 
@@ -168,15 +171,8 @@ impl Election {
 
 impl ShutdownState {
     /// Whether this node stops, and the others do not need it to accept writes.
-    pub(crate) fn is_leaving(
-        &self,
-        facts: &Facts,
-        sync: &SyncReplicas,
-        pause: &PauseState,
-    ) -> bool {
-        let since = self.started_at.unwrap_or(facts.now());
-        facts.role.is_stopping()
-            && stop_obstacles::quorum_needed_reason(facts, sync, pause, since).is_none()
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving
     }
 
     /// Begins the shutdown. Returns `false` if it has begun already.
@@ -215,11 +211,6 @@ impl ShutdownState {
             (self.may_exit, self.exit_requested_at) = (may_exit, None);
         }
         changed
-    }
-
-    /// Notes that the clients are gone. Returns the time of the first such call.
-    fn request_exit(&mut self, now: Time) -> Time {
-        *self.exit_requested_at.get_or_insert(now)
     }
 
     pub(crate) fn may_exit(&self) -> bool {

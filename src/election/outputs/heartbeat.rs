@@ -64,7 +64,8 @@ impl Election {
     /// Wraps a message in a frame with the next number.
     fn build_frame(&mut self, mut message: Message) -> Frame {
         message.extract_terms();
-        let seq = self.heartbeats.allocate_seq();
+        self.heartbeats.seq += 1;
+        let seq = self.heartbeats.seq;
         self.lease.record_frame_sent(&self.facts, seq);
         Frame {
             node: self.facts.settings.me,
@@ -210,11 +211,6 @@ fn known_leaders(facts: &Facts) -> Vec<KnownLeader> {
 impl HeartbeatTracker {
     pub(crate) fn new(now: Time) -> HeartbeatTracker {
         HeartbeatTracker { last_sent_at: now, send_requested: true, ..Default::default() }
-    }
-
-    fn allocate_seq(&mut self) -> u64 {
-        self.seq += 1;
-        self.seq
     }
 
     /// The number that the next frame will have. A peer that confirms it has seen the current state

@@ -29,11 +29,7 @@ impl Election {
                 copy.term = Term::default();
             }
             let promoted = facts.volume.promotion().filter(|_| info.is_detached());
-            let sync = self.sync.state_to_store(
-                facts,
-                self.shutdown.is_leaving(&self.facts, &self.sync, &self.pause),
-                is_unadopted,
-            );
+            let sync = self.sync.state_to_store(facts, self.shutdown.is_leaving(), is_unadopted);
             let next_copy = facts.incoming_copy().or(promoted);
             self.send_metadata(
                 Target::Local,

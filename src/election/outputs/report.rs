@@ -94,7 +94,7 @@ impl Election {
             None if leadership.leader == self.facts.settings.me => cause == Some(Cause::Planned),
             // This node may have missed the request to hold its clients, and then knows of the
             // switchover only from the successor's heartbeat.
-            None => self.event_log.was_transferred(&leadership),
+            None => self.event_log.transfer_target == Some((leadership.leader, leadership.epoch)),
         };
         let cause = match cause {
             Some(Cause::Unfit) => Cause::Unfit,
@@ -108,7 +108,7 @@ impl Election {
         let duration = if self.facts.leadership().is_some() { Duration::ZERO } else { waited };
         let leader = NewLeader { leadership, previous_master, planned, cause, duration };
         self.report(kind(leader), leadership.epoch, reason);
-        self.event_log.record_leader_found();
+        (self.event_log.cause, self.event_log.leaderless_reported_at) = (None, None);
     }
 
     /// Reports a vote with the voter's copy, or its refusal.
@@ -336,16 +336,6 @@ impl EventLog {
         let changed = self.wait_reason != reason;
         self.wait_reason = reason;
         changed
-    }
-
-    /// Whether this leadership's leader reported that the leadership was transferred to it.
-    fn was_transferred(&self, leadership: &Leadership) -> bool {
-        self.transfer_target == Some((leadership.leader, leadership.epoch))
-    }
-
-    /// Forgets why the last leader was lost, and when the lack of a leader was last reported.
-    fn record_leader_found(&mut self) {
-        (self.cause, self.leaderless_reported_at) = (None, None);
     }
 
     /// Records an `INFO` of the master. If the master has changed, returns how many bytes of the

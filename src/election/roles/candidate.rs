@@ -140,7 +140,7 @@ impl Election {
         }
         // No election starts while a leader is heard, even if this node may not follow it yet, or
         // while a peer insists that it has a leader.
-        if !self.followable_leaders().is_empty() || self.is_vetoed() {
+        if self.best_leader(None).is_some() || self.is_vetoed() {
             return;
         }
         self.readmit_peers();

@@ -3,7 +3,6 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use crate::facts::Facts;
@@ -30,8 +29,7 @@ impl Election {
     pub(crate) fn tick_follower(&mut self) -> Option<RoleChange> {
         let leadership = self.facts.leadership()?;
         if ablated!(self.facts, leave_heard_leader)
-            && let Some(other) =
-                self.followable_leaders().into_iter().max_by(Leadership::precedence)
+            && let Some(other) = self.best_leader(None)
             && other.precedence(&leadership) == Ordering::Greater
         {
             return Some(RoleChange::Follow(other));
@@ -67,7 +65,7 @@ impl Election {
     /// The best leader that is heard, unless a vote or the local copy forbids following it (rule
     /// 4.7).
     pub(crate) fn leader_to_follow(&mut self) -> Option<Leadership> {
-        let leadership = self.followable_leaders().into_iter().max_by(Leadership::precedence)?;
+        let leadership = self.best_leader(None)?;
         if let Some(vote) = self.voter.voted_for()
             && (vote.candidate != leadership.leader || vote.epoch > leadership.epoch)
         {
@@ -88,12 +86,10 @@ impl Election {
         }
     }
 
-    /// The leaders that a node without a leader may follow. Each is heard directly, or by a peer
-    /// that has replied to this node's campaign.
-    pub(crate) fn followable_leaders(&self) -> Vec<Leadership> {
-        let facts = &self.facts;
-        let now = facts.now();
-        let me = facts.settings.me;
+    /// The best leader other than `except` that a node without a leader may follow. It is heard
+    /// directly, or by a peer that has replied to this node's campaign.
+    pub(crate) fn best_leader(&self, except: Option<NodeId>) -> Option<Leadership> {
+        let (facts, now, me) = (&self.facts, self.facts.now(), self.facts.settings.me);
         // After a suspension, frames that waited in the socket may name a leader that no longer
         // exists.
         let direct = facts.peers.all_heard(now).filter(|(_, peer)| facts.is_heard_since_wake(peer));
@@ -116,7 +112,9 @@ impl Election {
             // peer's report.
             facts.heard(leadership.leader).is_none().then_some(leadership)
         });
-        direct.chain(indirect).filter(|it| it.leader != me && !facts.has_ended(it)).collect()
+        let others =
+            direct.chain(indirect).filter(|it| it.leader != me && Some(it.leader) != except);
+        others.filter(|it| !facts.has_ended(it)).max_by(Leadership::precedence)
     }
 
     // --- Taking over the leadership ---

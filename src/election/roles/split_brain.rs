@@ -77,19 +77,20 @@ impl Election {
                 return Some(RoleChange::Concede(*rival, message));
             }
         }
-        self.hold_while_comparing(&rivals);
+        // Clients are held while two leaders compare: writes on the losing side would be lost.
+        self.role.leader_mut()?.rivals.retain(&rivals);
+        self.open_route(ours);
         None
     }
 
     /// A rival in a later epoch that has not heard this leader for `--peer-timeout`. It cannot
     /// receive a summary, so this leader has to step down without a comparison.
     fn find_one_way_rival(&mut self, rivals: &[Leadership]) -> Option<Leadership> {
-        let now = self.facts.now();
-        let is_one_way = |node| self.facts.heard(node).is_some() && !self.facts.is_reachable(node);
+        let (facts, known) = (&self.facts, &mut self.role.leader_mut()?.rivals);
+        let is_one_way = |node| facts.heard(node).is_some() && !facts.is_reachable(node);
         let one_way: Vec<_> = rivals.iter().copied().filter(|it| is_one_way(it.leader)).collect();
-        let leader = self.role.leader_mut()?;
-        let epoch = self.facts.leadership()?.epoch;
-        leader.rivals.find_one_way_winner(self.facts.settings.peer_timeout, &one_way, epoch, now)
+        let (timeout, epoch) = (facts.settings.peer_timeout, facts.leadership()?.epoch);
+        known.find_one_way_winner(timeout, &one_way, epoch, facts.now())
     }
 
     /// The summary of this leader's data for the comparison with `rival`. It is built once and then
@@ -135,9 +136,9 @@ impl Election {
             replid2: (compat::ranking_version(&self.facts) == RankingVersion::Current)
                 .then_some(copy.info.replid2),
         };
-        if let Some(leader) = self.role.leader_mut() {
-            leader.rivals.store_summary(summary);
-        }
+        let summaries = &mut self.role.leader_mut()?.rivals.summaries;
+        summaries.retain(|known| known.rival != summary.rival);
+        summaries.push(summary);
         Some(summary)
     }
 
@@ -171,16 +172,6 @@ impl Election {
             None if now.since(seen_at) < timeout => None,
             _ => Some(copy),
         }
-    }
-
-    /// Holds the clients while two leaders compare their data, for at most
-    /// [`MAX_SPLIT_BRAIN_HOLD`]. Writes on the losing side would be lost.
-    fn hold_while_comparing(&mut self, rivals: &[Leadership]) {
-        let Some((leader, leadership)) = self.role.leader_mut().zip(self.facts.leadership()) else {
-            return;
-        };
-        leader.rivals.retain(rivals);
-        self.open_route(leadership);
     }
 
     // --- Counting the lost bytes ---
@@ -297,12 +288,6 @@ impl RivalLeaders {
     fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
         let mut summaries = self.summaries.iter();
         summaries.find(|it| is_summary_for(it, rival) && it.leadership.epoch == epoch).copied()
-    }
-
-    /// Stores the summary of this leader's data for one rival, in place of any earlier one.
-    fn store_summary(&mut self, summary: LeaderSummary) {
-        self.summaries.retain(|known| known.rival != summary.rival);
-        self.summaries.push(summary);
     }
 
     /// Forgets all leaders that are not among `rivals`.

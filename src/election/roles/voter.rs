@@ -19,10 +19,7 @@ use crate::outputs::report::copy_summaries;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{candidacy, compat, ranking, surviving_master};
 use crate::timers::PROMOTION_RETRY_DELAY;
-use crate::{
-    Election, Epoch, Leadership, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings,
-    Time,
-};
+use crate::{Election, Epoch, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings, Time};
 
 /// The sender of a vote request, the request, and when it arrived.
 type QueuedVoteRequest = (NodeId, VoteRequest, Time);
@@ -143,11 +140,7 @@ impl Election {
         request: &VoteRequest,
     ) -> Result<(), VoteRefusalReason> {
         let facts = &self.facts;
-        if let Some(leadership) = facts.leadership() {
-            return Err(VoteRefusalReason::HasLeader(leadership));
-        }
-        let heard = self.followable_leaders().into_iter().filter(|heard| heard.leader != from);
-        if let Some(leadership) = heard.max_by(Leadership::precedence) {
+        if let Some(leadership) = facts.leadership().or_else(|| self.best_leader(Some(from))) {
             return Err(VoteRefusalReason::HasLeader(leadership));
         }
         let peer = facts.heard(from).filter(|peer| facts.is_epoch_credible(peer, request.epoch));

@@ -192,7 +192,7 @@ fn stop_obstacles(
     let others = || nodes.iter().filter(|other| other.id != id);
     let staying = || nodes.iter().filter(|other| other.stays_after(id));
     let (members, missing) = (&facts.membership.members, missing_nodes(facts));
-    let data_members = members.iter().filter(|member| !member.witness).count();
+    let data_members = facts.data_member_count();
     let mut obstacles = Vec::new();
 
     obstacles.extend(node.stopping.then_some(StopObstacle::AlreadyStopping));

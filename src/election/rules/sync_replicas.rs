@@ -572,7 +572,11 @@ impl SyncReplicas {
         if !facts.is_data_member(&facts.membership.name) && !facts.settings.witness {
             return Some(String::from("only --members lead with --sync-replicas"));
         }
-        copy_shortage(facts, &self.participants_in_reach(facts, |_| true)).map(|it| it.to_string())
+        self.epoch_obstacle(facts).map(|it| it.to_string())
+    }
+
+    fn epoch_obstacle(&self, facts: &Facts) -> Option<CopyShortage> {
+        copy_shortage(facts, &self.participants_in_reach(facts, |_| true)).filter(|_| self.enabled)
     }
 
     /// Whether the stored copies of this node and of the peers for which `takes_part` is true must have
@@ -736,8 +740,7 @@ impl SyncReplicas {
             confirming: confirming.count() as u32 + u32::from(own),
             in_force: self.enabled && self.tolerated_losses > 0,
             copy_counts: self.copy.counts(),
-            epoch_obstacle: copy_shortage(facts, &self.participants_in_reach(facts, |_| true))
-                .filter(|_| self.enabled),
+            epoch_obstacle: self.epoch_obstacle(facts),
             activates_in: activates_at.map(|at| at.since(facts.now())),
         })
     }
