@@ -13,15 +13,10 @@ use crate::{CopyState, Epoch, NodeId, NodeRole, WaitKind, WaitReason};
 
 /// The rank of this node, or of a heard peer, as a candidate.
 pub(crate) fn rank_of(facts: &Facts, sync: &SyncReplicas, node: NodeId) -> CandidateRank {
-    let cannot_promote = successor::objection(facts, sync, node, Succession::Election).is_some();
-    match facts.heartbeat(node) {
-        Some(heartbeat) => ranking::peer_rank(node, heartbeat, cannot_promote),
-        None => ranking::rank_of_own(
-            facts,
-            surviving_master::find(facts, sync).is_some(),
-            cannot_promote,
-        ),
-    }
+    let objection = successor::objection(facts, sync, node, Succession::Election);
+    let reported = facts.heartbeat(node).map(|it| it.surviving_master);
+    let master = reported.unwrap_or_else(|| surviving_master::find(facts, sync));
+    ranking::rank(facts, node, master.is_some(), objection.is_some())
 }
 
 /// The reachable peers that could be elected.

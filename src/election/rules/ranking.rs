@@ -25,7 +25,7 @@ use core::cmp::{Ordering, Reverse};
 
 use crate::facts::Facts;
 use crate::facts::terms::directly_related;
-use crate::frame::{Heartbeat, LeaderSummary, VoteRequest};
+use crate::frame::{LeaderSummary, VoteRequest};
 use crate::rules::compat::{self, RankingVersion};
 use crate::{CopyState, DataCopy, Epoch, HexId, NodeId, NodeRole, StoredRank, Term, WallTime};
 
@@ -331,23 +331,6 @@ impl CandidateRank {
     }
 }
 
-/// The rank of a peer, from its heartbeat.
-pub(crate) fn peer_rank(
-    node: NodeId,
-    heartbeat: &Heartbeat,
-    cannot_promote: bool,
-) -> CandidateRank {
-    CandidateRank {
-        node,
-        sees_surviving_master: heartbeat.surviving_master.is_some(),
-        cannot_promote,
-        stopping: heartbeat.stopping,
-        copy: heartbeat.copy,
-        priority: heartbeat.priority,
-        election_timestamp: heartbeat.election_timestamp.unwrap_or_default(),
-    }
-}
-
 /// Why the rival wins a split brain; `None` if it does not. The rival calls this with the summaries
 /// swapped, so exactly one leader steps down (rule 5).
 pub(crate) fn rival_win_reason(
@@ -438,20 +421,24 @@ pub(crate) fn compare_ranks(
         })
 }
 
-pub(crate) fn rank_of_own(
+/// The rank of a heard peer, from its heartbeat, or else of this node.
+pub(crate) fn rank(
     facts: &Facts,
-    sees_surviving_master: bool,
+    node: NodeId,
+    sees_master: bool,
     cannot_promote: bool,
 ) -> CandidateRank {
+    let peer = facts.heartbeat(node);
     let lost_leader_at = facts.role.candidate_since().map(|_| facts.role.leaderless_since());
+    let timestamp = peer.map(|it| it.election_timestamp.unwrap_or_default()).or(lost_leader_at);
     CandidateRank {
-        node: facts.settings.me,
-        sees_surviving_master,
+        node,
+        sees_surviving_master: sees_master,
         cannot_promote,
-        stopping: facts.role.is_stopping(),
-        copy: facts.local.copy(),
-        priority: facts.settings.priority,
-        election_timestamp: lost_leader_at.unwrap_or(facts.clock.wall()),
+        stopping: peer.map_or(facts.role.is_stopping(), |it| it.stopping),
+        copy: peer.map_or(facts.local.copy(), |it| it.copy),
+        priority: peer.map_or(facts.settings.priority, |it| it.priority),
+        election_timestamp: timestamp.unwrap_or(facts.clock.wall()),
     }
 }
 

@@ -157,19 +157,15 @@ pub(crate) fn objection(
 }
 
 pub(crate) fn promotion_obstacle(facts: &Facts, sync: &SyncReplicas) -> Option<PromotionObstacle> {
-    Some(if facts.is_redis_unreachable() {
-        PromotionObstacle::Unreachable
-    } else if facts.is_restoring() || facts.has_abandoned_load() {
-        PromotionObstacle::LoadsOtherData
-    } else if facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now()) {
-        PromotionObstacle::FailedRecently
-    } else if sync.cannot_confirm_writes(facts) {
-        PromotionObstacle::CannotConfirm
-    } else if facts.is_passed_over() {
-        PromotionObstacle::Discarded
-    } else {
-        return None;
-    })
+    let has_failed = facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now());
+    let obstacles = [
+        (facts.is_redis_unreachable(), PromotionObstacle::Unreachable),
+        (facts.is_restoring() || facts.has_abandoned_load(), PromotionObstacle::LoadsOtherData),
+        (has_failed, PromotionObstacle::FailedRecently),
+        (sync.cannot_confirm_writes(facts), PromotionObstacle::CannotConfirm),
+        (facts.is_passed_over(), PromotionObstacle::Discarded),
+    ];
+    obstacles.into_iter().find_map(|(applies, obstacle)| applies.then_some(obstacle))
 }
 
 /// A peer whose Redis refuses replicas reports no obstacle if every other Redis refuses them too.
@@ -200,12 +196,8 @@ pub(crate) fn choose(
         if let Some(objection) = objection(facts, sync, node, Succession::Switchover) {
             return Err(objection.describe(node));
         }
-        let (rank, age_ms) = match facts.heartbeat(node) {
-            Some(it) => (ranking::peer_rank(node, it, false), it.start_age_ms),
-            None => {
-                (ranking::rank_of_own(facts, false, false), facts.clock.uptime().as_millis() as u64)
-            }
-        };
+        let (rank, uptime) = (ranking::rank(facts, node, false, false), facts.clock.uptime());
+        let age_ms = facts.heartbeat(node).map_or(uptime.as_millis() as u64, |it| it.start_age_ms);
         match rank.has_low_priority() && !accepts_standby {
             true => Err(format!("{node} is a standby (priority 0)")),
             false => Ok((rank, age_ms)),
