@@ -516,11 +516,6 @@ impl LocalRedis {
         (self.lineage, self.provisional_lineage) = (Some(lineage), false);
     }
 
-    /// The lineage, unless it is unknown or provisional.
-    fn certain_lineage(&self) -> Option<LineageId> {
-        self.lineage.filter(|_| !self.provisional_lineage)
-    }
-
     /// Whether the copy is complete, but its lineage is unknown or provisional.
     pub(crate) fn is_lineage_uncertain(&self) -> bool {
         self.info.is_some_and(|(info, _)| copy_state(&info) == CopyState::Complete)
@@ -618,7 +613,8 @@ impl LocalRedis {
     pub(crate) fn copy_to_store(&self) -> Option<StoredCopy> {
         let info = self.info().filter(|info| copy_state(info) == CopyState::Complete)?;
         let replid = self.elected_stream.unwrap_or(info.replid);
-        Some(StoredCopy { replid, term: self.term?, lineage: self.certain_lineage() })
+        let lineage = self.lineage.filter(|_| !self.provisional_lineage);
+        Some(StoredCopy { replid, term: self.term?, lineage })
     }
 
     // --- What the upper layers decide about the copy ---

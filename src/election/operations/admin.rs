@@ -80,7 +80,7 @@ impl Election {
     ) -> Result<(), (AdminResult, String)> {
         let conflict = |message: &str| (AdminResult::Conflict, String::from(message));
         if self.pause.is_on() {
-            return Err(conflict("failovers are paused: run `redis-hive resume` first"));
+            return Err(conflict(pause::PAUSED_MESSAGE));
         }
         let leadership =
             self.facts.leadership().ok_or_else(|| conflict("there is no leader now"))?;

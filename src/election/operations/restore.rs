@@ -21,6 +21,7 @@ use core::time::Duration;
 
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
+use crate::rules::pause::PAUSED_MESSAGE;
 use crate::rules::{
     PauseState, SyncReplicas, bootstrap, compat, ranking, surviving_master, volume,
 };
@@ -48,8 +49,6 @@ const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
 
 const CANCELLED_MESSAGE: &str = "it was cancelled";
-
-const PAUSED_MESSAGE: &str = "failovers are paused: run `redis-hive resume` first";
 
 /// Why a request is refused. [`AdminResult::Ineligible`] means that a later attempt may succeed.
 type Refusal = (AdminResult, String);

@@ -18,7 +18,7 @@ use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::describe_version_risk;
 use crate::roles::role::Role;
 use crate::roles::role_change::{OldMaster, RoleChange};
-use crate::rules::{MoveReason, successor};
+use crate::rules::{MoveReason, pause, successor};
 use crate::timers::{
     CATCH_UP_TIMEOUT, HOLD_ACK_TIMEOUT, MAX_HOLD, ROLLBACK_RETRY_INTERVAL, ROLLBACK_TIMEOUT,
     SUCCESSOR_PROBE_INTERVAL, SUCCESSOR_PROBE_TIMEOUT, SUCCESSOR_SYNC_MARGIN, SWITCHOVER_PAUSE,
@@ -111,25 +111,20 @@ impl Election {
         to: Option<NodeId>,
         initiator: SwitchoverInitiator,
     ) -> Result<(), (AdminResult, String)> {
-        let conflict = |text: String| Err((AdminResult::Conflict, text));
-        if self.pause.is_on() {
-            return conflict(String::from("failovers are paused: run `redis-hive resume` first"));
-        }
-        let Some(leader) = self.role.leader() else {
-            return conflict(format!("{} is not the leader", self.facts.settings.me));
-        };
-        if leader.switchover.is_some() {
-            return conflict(String::from("another switchover is in progress"));
-        }
-        if leader.rivals.any() {
-            return conflict(String::from(
-                "there is another leader: one of the two steps down first",
-            ));
-        }
+        let conflict = |text: &str| Err((AdminResult::Conflict, String::from(text)));
         let master_role = self.facts.master_copy().map(|copy| copy.info.role);
-        if master_role != Some(RedisRole::Master) || !self.facts.is_master_responsive() {
-            return conflict(String::from("the master does not answer, or is busy with a script"));
-        }
+        match self.role.leader() {
+            _ if self.pause.is_on() => conflict(pause::PAUSED_MESSAGE),
+            None => conflict(&format!("{} is not the leader", self.facts.settings.me)),
+            Some(it) if it.switchover.is_some() => conflict("another switchover is in progress"),
+            Some(it) if it.rivals.any() => {
+                conflict("there is another leader: one of the two steps down first")
+            }
+            _ if master_role == Some(RedisRole::Master) && self.facts.is_master_responsive() => {
+                Ok(())
+            }
+            _ => conflict("the master does not answer, or is busy with a script"),
+        }?;
         let by_operator = !matches!(initiator, SwitchoverInitiator::Leader(_));
         let to = successor::choose(&self.facts, &self.sync, to, by_operator)
             .map_err(|reason| (AdminResult::Ineligible, reason))?;

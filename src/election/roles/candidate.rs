@@ -143,7 +143,10 @@ impl Election {
         if self.best_leader(None).is_some() || self.is_vetoed() {
             return;
         }
-        self.readmit_peers();
+        // Excluded peers take part again once they have confirmed a later frame.
+        if let Some(candidate) = self.role.candidate_mut() {
+            candidate.readmit(|node| self.facts.peers.acked_seq(self.facts.heartbeat(node)?));
+        }
         if self.awaited_successor().is_some() {
             return;
         }
@@ -204,13 +207,6 @@ impl Election {
             self.facts.is_reachable(veto.peer)
                 && following.is_some_and(|it| it.leadership.holder() == veto.leader)
         })
-    }
-
-    /// Lets excluded peers take part again once they have confirmed a later frame.
-    fn readmit_peers(&mut self) {
-        if let Some(candidate) = self.role.candidate_mut() {
-            candidate.readmit(|node| self.facts.peers.acked_seq(self.facts.heartbeat(node)?));
-        }
     }
 
     /// The node that is taking over in a switchover. For a limited time no other node requests or
@@ -355,10 +351,8 @@ impl Election {
             ranking: ranking as u8,
             term: None,
         };
-        let (sent_at, new) = (
-            Some(self.facts.clock.boot()),
-            Candidacy::new(request, CandidacyStep::CollectingVotes, now),
-        );
+        let sent_at = Some(self.facts.clock.boot());
+        let new = Candidacy::new(request, CandidacyStep::CollectingVotes, now);
         candidate.candidacy = Some(Candidacy { voters: voters.clone(), sent_at, ..new });
         self.facts.epochs.join(epoch);
         self.sync.set_lost_until(epoch);
@@ -393,23 +387,21 @@ impl Election {
 
     /// Notes a refusal of the current vote request. Any refusal may also reveal a higher epoch.
     pub(crate) fn record_vote_refusal(&mut self, from: NodeId, refusal: VoteRefusal) {
-        self.facts.epochs.observe(match refusal.reason {
+        let epoch = match refusal.reason {
             VoteRefusalReason::StaleEpoch(epoch) => epoch,
             VoteRefusalReason::HasLeader(leadership) => leadership.epoch,
             VoteRefusalReason::SurvivingMaster(surviving) => surviving.epoch,
             VoteRefusalReason::AlreadyVoted(vote) => vote.epoch,
             VoteRefusalReason::BetterCandidate(_) | VoteRefusalReason::NotReady => Epoch(0),
-        });
-        let implausible = match refusal.reason {
-            VoteRefusalReason::StaleEpoch(epoch) => !self.facts.epochs.is_plausible(epoch),
-            _ => false,
         };
+        self.facts.epochs.observe(epoch);
+        let is_stale = matches!(refusal.reason, VoteRefusalReason::StaleEpoch(_));
         if let Some(candidate) = self.role.candidate_mut()
             && let Some(candidacy) = candidate.candidacy.as_mut()
             && candidacy.request.epoch == refusal.epoch
             && candidacy.voters.contains(&from)
         {
-            if implausible {
+            if is_stale && !self.facts.epochs.is_plausible(epoch) {
                 // This voter would refuse every epoch that can be requested, so the election
                 // continues without it.
                 candidacy.voters.remove(&from);
@@ -420,12 +412,8 @@ impl Election {
             if let VoteRefusalReason::HasLeader(leadership) = refusal.reason {
                 candidate.add_veto(Veto { peer: from, leader: leadership.holder() });
             }
-            self.report_vote_answer(
-                from,
-                self.facts.settings.me,
-                refusal.epoch,
-                Err(refusal.reason),
-            );
+            let me = self.facts.settings.me;
+            self.report_vote_answer(from, me, refusal.epoch, Err(refusal.reason));
         }
     }
 
@@ -466,10 +454,9 @@ impl Election {
         loop {
             let Some(candidacy) = self.role.candidacy() else { return };
             if let Some((from, reason)) = candidacy.refusal {
-                let best = if let VoteRefusalReason::BetterCandidate(node) = reason {
-                    Some(node)
-                } else {
-                    None
+                let best = match reason {
+                    VoteRefusalReason::BetterCandidate(node) => Some(node),
+                    _ => None,
                 };
                 return self.abandon_candidacy(format!("{from} {reason}"), best);
             }
@@ -561,11 +548,7 @@ impl Election {
     /// and must not be overwritten before it was compared.
     fn close_route_and_fence(&mut self) {
         self.set_route(Route::Hold);
-        self.fence_old_master();
         self.set_candidacy_step(CandidacyStep::ClosingRoute);
-    }
-
-    fn fence_old_master(&mut self) {
         let Some(watched) = self.facts.watch.current() else { return };
         let addr = watched.master.addr;
         let silent = watched.silent_since.is_some()

@@ -14,7 +14,7 @@ use crate::roles::role::{Role, TransitionReason};
 use crate::rules::cold_start;
 use crate::{
     Action, Cause, Election, Epoch, Leadership, Master, NodeId, RedisOrder, RedisRole, Route,
-    RunId, Settings, WallTime,
+    RunId, Settings,
 };
 
 /// What this node becomes next. A `String` is the reason, for people.
@@ -59,7 +59,7 @@ impl Election {
                 self.become_candidate(transition, cause, reason)
             }
             RoleChange::Follow(leadership) => self.follow(leadership),
-            RoleChange::Lead(master, description) => self.lead_as_elected(master, &description),
+            RoleChange::Lead(master, description) => self.become_leader(master, &description, None),
             RoleChange::KeepMaster(master) => self.lead_with_surviving_master(master),
             RoleChange::TakeOver(transfer) => self.take_over(transfer),
             RoleChange::StepDown(cause, reason, successor, master) => {
@@ -140,10 +140,7 @@ impl Election {
                 format!("following {} with master {}", leadership.leader, leadership.master.addr);
             self.report_new_leader(EventKind::FollowedLeader, leadership, None, reason);
         }
-        let other = before.is_some_and(|previous| {
-            (previous.leader, previous.epoch) != (leadership.leader, leadership.epoch)
-        });
-        if other {
+        if before.is_some_and(|it| it.leader != leadership.leader || it.epoch != leadership.epoch) {
             self.close_route_if_stream_changed(&leadership.master);
         }
         self.transition(Role::Following, Some(leadership), TransitionReason::LeaderHeard);
@@ -159,9 +156,8 @@ impl Election {
             return self.promote_for_transfer(transfer);
         }
         self.withdraw_vote_request(None);
-        let TransferLeadership { epoch, master, previous, .. } = transfer;
-        let now = self.facts.clock.wall();
-        self.become_leader(epoch, master, now, "ordered by", Some(previous.leader));
+        let description = format!("ordered by {}", transfer.previous.leader);
+        self.become_leader(transfer.master, &description, Some(transfer.epoch));
     }
 
     fn promote_for_transfer(&mut self, transfer: TransferLeadership) {
@@ -176,37 +172,27 @@ impl Election {
     fn lead_with_surviving_master(&mut self, master: Master) {
         if master.addr == self.facts.settings.redis {
             self.facts.local.raise_term(cold_start::term_above_missing_disks(&self.facts));
-            self.lead_as_elected(master, "its Redis is already the master");
+            self.become_leader(master, "its Redis is already the master", None);
             // The old leader may have left a pause of writes behind if it died during a switchover.
             self.facts.orders.record_writes_paused();
         } else {
-            self.lead_as_elected(master, "as acting leader");
+            self.become_leader(master, "as acting leader", None);
             self.order_master(RedisOrder::ResumeWrites);
         }
     }
 
-    fn lead_as_elected(&mut self, master: Master, description: &str) {
-        let (epoch, timestamp) = (self.facts.epochs.joined(), self.facts.role.leaderless_since());
-        self.become_leader(epoch, master, timestamp, description, None);
-    }
-
-    /// Makes this node the leader of this epoch, and routes clients to the master.
-    fn become_leader(
-        &mut self,
-        epoch: Epoch,
-        master: Master,
-        election_timestamp: WallTime,
-        description: &str,
-        transferred_by: Option<NodeId>,
-    ) {
+    /// Makes this node the leader of the epoch that was `transferred` to it, or in which it was elected,
+    /// and routes clients to the master.
+    fn become_leader(&mut self, master: Master, description: &str, transferred: Option<Epoch>) {
         let Settings { me, incarnation, .. } = self.facts.settings;
+        let epoch = transferred.unwrap_or(self.facts.epochs.joined());
         let leadership = Leadership { epoch, leader: me, incarnation, master };
         self.facts.epochs.join(epoch);
-        let (transition, by) = match transferred_by {
-            Some(node) => (TransitionReason::LeadershipTransferred, format!(" {node}")),
-            None => (TransitionReason::Elected, String::new()),
+        let (transition, election_timestamp) = match transferred {
+            Some(_) => (TransitionReason::LeadershipTransferred, self.facts.clock.wall()),
+            None => (TransitionReason::Elected, self.facts.role.leaderless_since()),
         };
-        let reason = format!("leads with master {}: {description}{by}", master.addr);
+        let reason = format!("leads with master {}: {description}", master.addr);
         self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
         if master.addr == self.facts.settings.redis {
             self.facts.local.become_master(master.lineage);

@@ -102,7 +102,7 @@ impl Election {
     /// Answers the waiting vote requests. A request waits for up to half an election timeout while
     /// this node still probes for a surviving master.
     pub(crate) fn handle_vote_requests(&mut self) {
-        let now = self.facts.now();
+        let (now, me) = (self.facts.now(), self.facts.settings.me);
         for (from, request, received_at) in mem::take(&mut self.voter.requests) {
             if now.since(received_at) >= self.facts.settings.vote_timeout() {
                 continue;
@@ -119,12 +119,7 @@ impl Election {
                     // A node that has a leader takes no part in the election, so its journal gets
                     // no entry.
                     if self.facts.leadership().is_none() {
-                        self.report_vote_answer(
-                            self.facts.settings.me,
-                            from,
-                            request.epoch,
-                            Err(reason),
-                        );
+                        self.report_vote_answer(me, from, request.epoch, Err(reason));
                     }
                     let refusal = VoteRefusal { epoch: request.epoch, reason };
                     self.send(from, Message::VoteRefusal(refusal));
