@@ -6,9 +6,10 @@
 //! releases the replies. `--sync-mode preferred` does not wait for lost copies, so K may fall to zero.
 //!
 //! A *data member* is a member with a Redis. Its copy *counts* if it still has every write that the
-//! member acknowledged, and is *lost* otherwise, for example after Redis restarted. Of D data members,
-//! D - K whose copies count must begin an epoch, so one of them has each write. Otherwise all D must
-//! take part, with or without a copy that counts. A person can excuse members with `start-without`.
+//! member acknowledged, and is *lost* otherwise, for example after Redis restarted without a
+//! record that proves it (`recorded_count`). Of D data members, D - K whose copies count must begin an
+//! epoch, so one of them has each write. Otherwise all D must take part, with or without a copy that
+//! counts. A person can excuse members with `start-without`.
 //!
 //! That copy also wins. Voters store the epoch, confirm no older marker from then on, and vote with
 //! their frozen copies. The candidate withdraws for a better one, unless that cannot be promoted and
