@@ -15,9 +15,8 @@ use crate::{RedisRole, RunId, Target, Time};
 #[derive(Debug, Default)]
 pub(crate) struct MinReplicas {
     setting: Option<(RunId, u32)>,
-    /// This node has led ever since it set that number. Otherwise an acting leader may have set
-    /// another one.
-    is_current: bool,
+    /// When this node last sent that number; `None` unless it has led ever since.
+    sent_at: Option<Time>,
     /// When a switchover last had the master detached. If it is promoted again, its replicas have to
     /// reconnect like those of a new master.
     demoted_at: Time,
@@ -50,7 +49,7 @@ impl MinReplicas {
             return None;
         }
         let Some(leadership) = facts.role.own_leadership() else {
-            self.is_current = false;
+            self.sent_at = None;
             return self.reset(facts);
         };
         let now = facts.now();
@@ -79,11 +78,15 @@ impl MinReplicas {
         let configured = facts.settings.min_replicas;
         let replicas = configured.min(in_sync).max(floor(facts)).max(sync);
         let setting = Some((leadership.master.run_id, replicas));
-        let is_current = mem::replace(&mut self.is_current, true);
-        if mem::replace(&mut self.setting, setting) == setting && is_current {
+        let is_new = mem::replace(&mut self.setting, setting) != setting;
+        // An acting leader behind a partition may raise a lowered number, and so stop all writes.
+        let repeats = replicas < configured && !facts.is_acting_leader();
+        let is_due = |at| repeats && now.since(at) >= facts.settings.peer_timeout;
+        if !is_new && !self.sent_at.is_none_or(is_due) {
             return None;
         }
-        let warning = (replicas < configured && !is_demoted).then(|| {
+        self.sent_at = Some(now);
+        let warning = (is_new && replicas < configured && !is_demoted).then(|| {
             format!(
                 "writes need only {replicas} replicas for now, not {configured}, \
                  because {in_sync} are in sync"
@@ -128,7 +131,8 @@ mod tests {
         facts.join_leader(1);
         assert_eq!(change(&facts), Some(1), "--quorum 2 needs one, although none is in sync");
         for ms in (0..=2_500).step_by(500) {
-            assert_eq!(change(&facts), None);
+            let repeated = [1_500, 2_500].contains(&ms).then_some(1);
+            assert_eq!(change(&facts), repeated, "a lowered number is sent once a second");
             facts.advance_to(ms);
             [2, 3].into_iter().for_each(|host| facts.hear_member(host, |_| {}));
         }

@@ -212,3 +212,25 @@ fn nodes_find_each_other_among_too_many_addresses() {
         w.assert_converges_without_loss(6 * SEC);
     });
 }
+
+/// Without a quorum, both nodes lead with the master of A. B sets `min-replicas-to-write` for its
+/// own replica, and cannot lower it again when it loses the master too.
+#[test]
+fn an_acting_leader_behind_a_partition_does_not_leave_the_master_refusing_writes() {
+    run_scenario(
+        2,
+        |config| config.min_replicas = 1,
+        |w| {
+            w.start_hive();
+            w.start_writers();
+            w.run_for(3 * SEC);
+            w.partition(A, B, Ports::Peer);
+            w.expect(3 * SEC, "both nodes lead", |w| w.leads(A) && w.leads(B));
+            w.run_for(3 * SEC);
+            w.partition(A, B, Ports::Redis);
+            w.run_for(13 * SEC);
+            let since = w.now;
+            w.expect(SEC, "A accepts writes", |w| w.hosts[A].last_ack_at > since);
+        },
+    );
+}
