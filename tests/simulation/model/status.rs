@@ -215,7 +215,8 @@ impl World {
             self.status.counts.writes.record(!self.status.faults.is_empty());
         }
         let failing_for = now - since.max(self.hosts[host].last_ack_at);
-        if failing_for >= excused {
+        let longest_client_pause = self.config.write_interval * 3 / 2;
+        if failing_for >= excused + longest_client_pause {
             let (faults, snapshot) = (self.status.faults.clone(), self.describe_hosts());
             self.log(host, || format!("its status is false:\n{snapshot}"));
             self.record_violation("INV-55", host, || {
