@@ -548,9 +548,10 @@ Examples:
   redis-hive start-without redis-2
   redis-hive start-without redis-2 --http 10.0.0.1 --secret-file secret
 
-With --persistence, a hive without a running copy waits for all members, because
-any of them may have the newest volume. This command elects the best of the
-others. A named member that returns later is rescued, and then overwritten.
+With --persistence, a hive without a running copy waits for a missing member,
+unless the other volumes prove that they have every acknowledged write. This
+command elects the best of them. A named member that returns later is rescued,
+and then overwritten.
 Of different data sets, name the members whose data you discard.
 Exit codes: 0 started, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";

@@ -1,5 +1,6 @@
-//! Describes a hive that waits for volumes: for which members, what the disks in reach hold, and
-//! what `redis-hive start-without` would lose. A person decides about data by this sentence.
+//! Describes a hive that waits for missing members: for which ones, what the disks in reach hold, and
+//! when it starts by itself, or what `redis-hive start-without` would lose. A person decides about
+//! data by these sentences.
 
 use hive_election::{CopyState, DataCopy, ElectionStatus, WaitKind};
 use hive_status::problem::{Code, Problem};
@@ -16,7 +17,6 @@ pub(super) fn awaited_disks_problem(
     let own = view.copy.filter(|_| view.redis_responsive).map(|copy| (own_name, copy));
     let mut disks: Vec<(&str, DataCopy)> = peers.chain(own).collect();
     disks.sort_by_key(|(name, _)| *name);
-    let is_running = |copy: &DataCopy| copy.state == CopyState::Complete && copy.stored.is_none();
     let has_conflict = view.volume.as_ref().is_some_and(|volume| !volume.conflict.is_empty());
     let is_complete = view.volume.as_ref().is_some_and(|volume| volume.missing.is_empty());
     if view.leadership.is_some()
@@ -29,9 +29,23 @@ pub(super) fn awaited_disks_problem(
     let contents = if contents.is_empty() { "none".to_owned() } else { contents.join("; ") };
     let missing = view.volume.as_ref().map_or(&[][..], |volume| &volume.missing);
     if missing.is_empty() {
-        let reason = &view.wait_reason.text;
-        return (view.wait_reason.kind == WaitKind::Disks)
-            .then(|| Problem::new(Code::DisksUnranked, &[reason, &contents]));
+        let is_unranked = is_complete
+            && disks.iter().all(|(_, it)| !it.has_data())
+            && disks.iter().filter(|(_, it)| it.info.keys > 0).count() > 1;
+        let reason = match view.wait_reason.kind {
+            WaitKind::Disks => &view.wait_reason.text,
+            _ if is_unranked => "several volumes have data but no record of its age",
+            _ => return None,
+        };
+        return Some(Problem::new(Code::DisksUnranked, &[&reason, &contents]));
+    }
+    let (members, arguments) = (missing.join(" and "), missing.join(" "));
+    if let Some(left) = view.volume.as_ref().and_then(|volume| volume.starts_in) {
+        let time = match left.as_secs() {
+            0 => "as soon as the disks in reach are loaded".to_owned(),
+            seconds => format!("in {seconds} s"),
+        };
+        return Some(Problem::new(Code::StartsSoon, &[&time, &members, &contents]));
     }
     // A disk without a record has lost what it had confirmed, like a missing one.
     let unusable = missing.len() + disks.iter().filter(|(_, it)| it.stored.is_none()).count();
@@ -40,7 +54,8 @@ pub(super) fn awaited_disks_problem(
     let loss = match recorded.max_by_key(|(_, copy, stored)| (copy.term, copy.offset, *stored)) {
         None => "all that is missing, which may be all data".to_owned(),
         Some(_) if is_tolerated && fsync_always => {
-            "no write that was acknowledged with --sync-replicas and `appendfsync always`"
+            "no write that was acknowledged with --sync-replicas and `appendfsync always`, unless \
+             a volume was set back to a snapshot"
                 .to_owned()
         }
         Some((name, _, stored)) if stored.was_master => {
@@ -50,8 +65,38 @@ pub(super) fn awaited_disks_problem(
             "the writes that {name} had not stored, and those of any later master: its master is missing"
         ),
     };
-    let (members, arguments) = (missing.join(" and "), missing.join(" "));
     Some(Problem::new(Code::WaitsForDisks, &[&members, &contents, &arguments, &loss]))
+}
+
+/// Reports that a quorum with a running copy accepts no writes, because too few of its copies count
+/// (ELECTION 8.3). Such a copy may be in sync, so no other problem explains why it confirms nothing.
+pub(super) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> {
+    let (sync, members) = (view.sync.as_ref()?, view.members.as_ref()?);
+    let obstacle = sync.epoch_obstacle.as_ref()?;
+    let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness);
+    let (present, silent): (Vec<_>, Vec<_>) = peers.partition(|peer| peer.redis_responsive);
+    let own = (view.me.ip, view.copy.filter(|_| view.redis_responsive), sync.copy_counts);
+    let present = present.iter().map(|peer| (peer.node.ip, peer.copy, peer.copy_counts));
+    let copies: Vec<_> =
+        present.chain([own]).filter_map(|(ip, copy, counts)| Some((ip, copy?, counts))).collect();
+    let uncounted = copies.iter().filter(|(.., counts)| !counts).map(|(ip, ..)| ip.to_string());
+    let uncounted = uncounted.collect::<Vec<_>>().join(" and ");
+    let absent = members.absent.iter().filter(|member| !member.witness).map(|it| &*it.name);
+    let missing: Vec<&str> = absent.chain(silent.iter().map(|it| &*it.membership.name)).collect();
+    let stops_writes = match view.leadership {
+        Some(_) => sync.confirming < sync.required_copies && !uncounted.is_empty(),
+        None => copies.iter().any(|(_, copy, _)| is_running(copy)),
+    };
+    let effect = match &*uncounted {
+        "" => String::new(),
+        nodes => format!(". Until then the copy of {nodes} confirms no write, even in sync"),
+    };
+    (stops_writes && !missing.is_empty() && members.counted >= view.quorum as usize)
+        .then(|| Problem::new(Code::WaitsForMembers, &[&missing.join(" and "), obstacle, &effect]))
+}
+
+fn is_running(copy: &DataCopy) -> bool {
+    copy.state == CopyState::Complete && copy.stored.is_none()
 }
 
 fn describe_disk(name: &str, copy: &DataCopy) -> String {
@@ -75,8 +120,13 @@ fn describe_disk(name: &str, copy: &DataCopy) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use hive_election::examples::{copy, election_status, peer};
-    use hive_election::{Epoch, Membership, PeerState, StoredRank, SyncStatus, VolumeStatus};
+    use hive_election::{
+        CopyShortage, Epoch, Member, Membership, MembershipStatus, PeerState, StoredRank,
+        SyncStatus, VolumeStatus,
+    };
 
     use super::*;
 
@@ -134,6 +184,67 @@ mod tests {
             empty(&mut it.peers[0].copy);
         };
         assert!(sentence(both_empty, true).ends_with("may be all data"));
+    }
+
+    #[test]
+    fn a_hive_that_starts_by_itself_names_the_time_and_no_command() {
+        fn starts_in(view: &mut ElectionStatus, seconds: u64) {
+            view.volume.iter_mut().for_each(|it| it.starts_in = Some(Duration::from_secs(seconds)));
+        }
+        let text = sentence(|it| starts_in(it, 12), true);
+        let start = "the hive starts by itself in 12 s, without the disk of n3. In reach: n1 has 7";
+        assert!(text.starts_with(start) && !text.contains("start-without"), "{text}");
+        assert!(
+            sentence(|it| starts_in(it, 0), true).contains("as soon as the disks in reach are")
+        );
+    }
+
+    /// n1 has the master, n2 is in sync but does not count, and n3 is missing.
+    fn members_sentence(modify: fn(&mut ElectionStatus)) -> String {
+        let absent = vec![Member { name: "n3".to_owned(), witness: false }];
+        let mut view = ElectionStatus {
+            quorum: 2,
+            redis_responsive: true,
+            copy: Some(copy(1, None)),
+            peers: vec![PeerState { copy_counts: false, ..peer(2, Some(1)) }],
+            members: Some(MembershipStatus { counted: 2, absent, ..Default::default() }),
+            sync: Some(SyncStatus {
+                required_copies: 1,
+                copy_counts: true,
+                epoch_obstacle: Some(CopyShortage { counting: 1, needed: 2, total: 3 }),
+                ..SyncStatus::default()
+            }),
+            ..election_status(1, 1)
+        };
+        modify(&mut view);
+        awaited_members_problem(&view).map(String::from).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_copy_that_does_not_count_is_named_with_the_member_that_it_waits_for() {
+        let start = "the hive cannot begin a new epoch without n3: the copies of 1 members are in \
+                     reach, --sync-replicas needs 2 of 3";
+        let whole =
+            format!("{start}. Until then the copy of 10.0.0.2 confirms no write, even in sync");
+        assert_eq!(members_sentence(|_| {}), whole);
+        assert_eq!(members_sentence(|it| it.leadership = None), whole);
+        // Nodes of old releases, and their records, make every epoch wait for all members.
+        let all_count = |it: &mut ElectionStatus| {
+            (it.leadership, it.peers[0].copy_counts) = (None, true);
+        };
+        assert_eq!(members_sentence(all_count), start);
+    }
+
+    #[test]
+    fn a_missing_member_is_not_blamed_if_writes_work_or_have_another_obstacle() {
+        let changes: [fn(&mut ElectionStatus); 5] = [
+            |it| it.sync.iter_mut().for_each(|sync| sync.confirming = 1),
+            |it| it.sync.iter_mut().for_each(|sync| sync.epoch_obstacle = None),
+            |it| it.peers[0].copy_counts = true,
+            |it| it.quorum = 3,
+            |it| (it.leadership, it.copy, it.peers[0].copy) = (None, stored(1, 9, true), None),
+        ];
+        assert_eq!(changes.map(members_sentence), [""; 5]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
-use super::awaited_disks::awaited_disks_problem;
+use super::awaited_disks::{awaited_disks_problem, awaited_members_problem};
 use super::status_snapshot::NodeSnapshot;
 use super::stored_copies::stored_copy_problems;
 
@@ -150,6 +150,8 @@ impl ProblemDetector {
         problems.extend(waiting_problem(view, me));
         let fsync_always = snapshot.redis.volume.as_ref().is_some_and(|it| it.fsync_always);
         problems.extend(awaited_disks_problem(view, &self.member_name, fsync_always));
+        problems.extend(awaited_members_problem(view));
+        problems.extend(queued_sync_problem(view, &snapshot.redis));
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
@@ -526,6 +528,19 @@ fn copy_problems(
         }
     }
     problems
+}
+
+/// Reports the replicas that have asked the local master for a full sync, and receive nothing yet.
+fn queued_sync_problem(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> Option<Problem> {
+    let attached = redis_status.replica_ack_ages.iter();
+    let attached: Vec<IpAddr> =
+        attached.filter_map(|(name, _)| name.rsplit_once(':')?.0.parse().ok()).collect();
+    let waits = |it: DataCopy| !(it.info.link_up || it.info.syncing || it.info.loading);
+    let peers = view.peers.iter().filter(|peer| peer.reachable && peer.redis_responsive);
+    let peers = peers.filter(|it| attached.contains(&it.node.ip) && it.copy.is_some_and(waits));
+    let nodes: Vec<IpAddr> = peers.map(|peer| peer.node.ip).collect();
+    (!nodes.is_empty())
+        .then(|| Problem::new(Code::SyncQueued, &[&format_nodes(&nodes)]).with_nodes(nodes))
 }
 
 /// The number of nodes with a Redis that should be in reach, but are not.

@@ -260,7 +260,7 @@ problems! {
         says "there is no leader: no Redis accepts writes"
         means "clients wait, and receive an error after `--hold-timeout`"
         advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
-        because HandedOver LineageConflict WaitsForDisks DisksUnranked NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
+        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
@@ -281,12 +281,17 @@ problems! {
         means "no request is forwarded to the master, so that there are never two masters"
         advice "restore the missing nodes, or the network between the nodes; do not lower `--quorum`"
         because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
+    StartsSoon "starts-soon" Outage
+        says "the hive starts by itself {}, without the disk of {}. In reach: {}"
+        means "no Redis has kept running, and the disks in reach have every acknowledged write. The hive prefers all members, so it waits 30 s for the others"
+        advice "wait, or start the missing members"
+        see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
     WaitsForDisks "waits-for-disks" Outage
         says "the hive waits for the disk of {}, which may have the newest data. In reach: {}. `redis-hive start-without {}` would lose {}"
-        means "no Redis has kept running, so the hive compares the disks of all members before it starts. It waits without a limit"
+        means "no Redis has kept running. The hive waits without a limit, unless the disks in reach are loaded and prove that they have every acknowledged write. With `--wait-for-all-volumes` it always waits"
         advice "start the missing members. Only if they are switched off and will not return soon, run that command; it needs a quorum"
         see "operate/troubleshooting.md#the-hive-waits-for-a-disk"
-        because DataNotLoaded LoadIncomplete RedisCannotStart;
+        because DataNotLoaded LoadIncomplete RedisCannotStart RedisAbsent RedisSilent;
     DisksUnranked "disks-unranked" Outage
         says "the hive does not start: {}. In reach: {}"
         means "the hive cannot tell which disk has the newest data, so a person has to choose"
@@ -298,12 +303,18 @@ problems! {
         advice "restore the missing nodes, or the network between the nodes; lowering `--quorum` makes two masters possible"
         see "operate/troubleshooting.md#a-machine-died"
         because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
+    WaitsForMembers "waits-for-members" Outage
+        says "the hive cannot begin a new epoch without {}: {}{}"
+        means "a copy that is new, or whose Redis has restarted, may lack acknowledged writes. It counts only in a new epoch, which needs enough copies that count, or all members"
+        advice "start the missing member. If its machine is switched off for good, start it elsewhere under the same name, with an empty volume: only writes that no other copy has are lost"
+        see "operate/troubleshooting.md#writes-wait-for-a-member"
+        because PeerRefused MemberTwice MembersConflict NodeDeaf RedisSilent;
     NoCopies "no-copies" Outage
         says "{} cannot lead: {}"
         means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
         advice "bring the other members back; if their data are lost for good, see the page"
         see "reference/guarantees.md#--sync-replicas"
-        because PeerRefused MemberTwice NodeSilent NodeDeaf MemberMissing;
+        because WaitsForMembers PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberMissing;
     MasterSilent "master-silent" Outage
         says "the master {} does not answer this node"
         means "requests of clients hang, or get `-BUSY`. A master that hangs is replaced after `--redis-timeout`, but not during a script or a pause, and not if only this node is cut off from it"
@@ -314,13 +325,13 @@ problems! {
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader MemberTwice NodeSilent NodeDeaf SyncRights CopySkips RedisSilent CopyBehind MemberMissing;
+        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf SyncRights CopySkips RedisSilent RedisIsolated CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "clients get `-UNCONFIRMED` after `--hold-timeout`"
         advice "check the CPU of the replicas, and the network from them to the master (port 6379) and to this node (port 6390)"
         see "reference/guarantees.md#--sync-replicas"
-        because WritesWait NoLease MasterSilent SyncRights;
+        because WritesWait NoLease MasterSilent SyncRights WritesUnrecorded MasterRefuses DiskSlow DiskElsewhere;
     MasterRefuses "master-refuses" Outage
         says "the master at {} refuses writes"
         means "clients get `-OOM`, `-MISCONF`, `-NOREPLICAS` or `-UNCONFIRMED`"
@@ -379,8 +390,8 @@ problems! {
 
     Paused "paused" Risk
         says "paused: no failover until {}"
-        means "if the master dies during a pause, no other Redis takes its place"
-        advice "`redis-hive resume` when the work is done"
+        means "if the master or its sidecar dies during a pause, no other Redis takes its place, and no replication link is repaired"
+        advice "`redis-hive resume` when the work is done, or if writes wait"
         see "operate/maintenance.md#pause-failovers";
     LineageConflict "lineage-conflict" Risk
         says "the volumes hold different data sets: {}"
@@ -424,7 +435,8 @@ problems! {
         says "Redis does not start: {}"
         means "the start script or Redis refuses the settings or the files of the volume. The files are unchanged"
         advice "follow the message; the log of the container `redis` has it too"
-        see "operate/volumes.md#faults-of-disks";
+        see "operate/volumes.md#faults-of-disks"
+        because DiskFull DiskFails;
     DataNotLoaded "data-not-loaded" Risk
         says "the volume has data that Redis does not load: {}. Redis only loads the AOF in {}"
         means "no record shows that this AOF has the data of the hive, so the node does not use its Redis. After a total outage the hive waits"
@@ -453,7 +465,8 @@ problems! {
     RedisAbsent "redis-absent" Risk
         says "Nothing listens on {}"
         means "Redis has not started, has stopped, or listens at another address"
-        advice "look at the log of the container `redis`, and check `--redis`";
+        advice "look at the log of the container `redis`, and check `--redis`"
+        because DiskFull DiskFails;
     RedisUnreachable "redis-unreachable" Risk
         says "There is no network route to {}"
         means "the node cannot connect to its Redis"
@@ -515,7 +528,7 @@ problems! {
         says "the Redis of {} does not answer"
         means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"
         advice "look at the log and the CPU of the container `redis` there; stop a script with `SCRIPT KILL`"
-        because DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy;
+        because DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy DiskFull DiskFails DiskElsewhere;
     RedisElsewhere "redis-elsewhere" Risk
         says "the Redis of {} needs attention: `status` of that node has the reason"
         means "that node cannot use its Redis, or its Redis cannot complete a sync"
@@ -534,8 +547,8 @@ problems! {
     MembersConflict "members-conflict" Risk
         says "--members and --quorum of {} conflict with those of {}: the two nodes do not count for each other"
         means "with both settings there could be two quorums, each with a leader. The old and the new `--quorum` together must be more than all members of both lists"
-        advice "give every node the same settings; next time add or remove one member at a time"
-        see "reference/guarantees.md#members";
+        advice "go back to the last working values of --members and --quorum, and start all of their members. Then add or remove one member at a time"
+        see "operate/upgrade.md#scale";
     NodeSilent "node-silent" Risk
         says "{} has been silent for {} s and is still listed"
         means "the node is dead or cut off, so its copy of the data is not available"
@@ -549,7 +562,7 @@ problems! {
     MemberMissing "member-missing" Risk
         says "the member {} is missing: {} of {} members are left"
         means "a member that was stopped still counts for the quorum. If another one stops or fails, writes may stop"
-        advice "start that member, and drain no machine meanwhile. If it is gone for good, remove it from `--members` on every node"
+        advice "start that member, and drain no machine meanwhile. If a rollback or an upgrade removed it, go back to the last working values. If it is gone for good, remove it from `--members` on every node"
         see "operate/troubleshooting.md#a-machine-died"
         because PeerRefused NodeSilent NodeDeaf;
     TooManyAddresses "too-many-addresses" Risk
@@ -612,6 +625,11 @@ problems! {
         advice "start it with the modules and `databases` of the master, and give it as much memory"
         see "operate/troubleshooting.md#a-full-sync-never-ends"
         because DiskFull DiskElsewhere;
+    SyncQueued "sync-queued" Risk
+        says "the full sync of {} has not begun: the master still writes a save, a rewrite, or the copy of another replica"
+        means "Redis does one of these at a time. The leader ends a copy that stands still, unless its Redis user may not run `CLIENT KILL`"
+        advice "wait for the end of the save. If another replica hangs, run `CLIENT KILL TYPE replica` on the master"
+        see "operate/troubleshooting.md#a-full-sync-never-ends";
     NoCopy "no-copy" Risk
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
@@ -625,8 +643,8 @@ problems! {
     CopyBehind "copy-behind" Risk
         says "the copy of {} is not in sync: {}"
         means "this Redis serves no reads, and does not become master while a better copy exists. Normal for a new pod"
-        advice "wait; if it lasts, look at the logs of this Redis and of the master, and check that the pod reaches port 6379 of the master"
-        because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds ResyncFails RedisSilent PeerLogin RedisElsewhere MasterAuth;
+        advice "wait; if it lasts, run `redis-hive status` in the pod of the master, look at the log of this Redis, and check that it reaches port 6379 of the master"
+        because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds ResyncFails RedisSilent SyncQueued PeerLogin RedisElsewhere MasterAuth Paused;
     StandbyBehind "standby-behind" Risk
         says "the copy of {} is not current: {}"
         means "this standby site lacks what was written there since then"
@@ -714,7 +732,7 @@ problems! {
         see "operate/restore.md#restore-some-keys";
     RescuedWrites "rescued-writes" Notice
         says "{} keeps data that may have acknowledged writes which the hive lacks, in {}"
-        means "the volume was of another data set, or the hive was started without it. No node deletes that directory"
+        means "the volume was of another data set, or the hive has started without it. An ordinary crash can cause that: the last writes before it then reached only this disk. No node deletes that directory"
         advice "take what you need from the directory, and then delete it with `rm -r` in the container `redis`"
         see "operate/volumes.md#get-data-from-a-rescued-aof";
     RescuedElsewhere "rescued-elsewhere" Notice
@@ -908,6 +926,41 @@ mod tests {
         let first = |problems| sort_by_cause(problems).remove(0).problem.code;
         assert_eq!(first(vec![no_leader(), paused(), no_quorum, silent]), Code::NodeSilent);
         assert_eq!(first(vec![no_leader(), paused()]), Code::Paused);
+    }
+
+    /// Each case has the problems of the first node, with the hosts that they concern. The last one
+    /// is the cause.
+    #[test]
+    fn the_status_begins_with_what_a_person_has_to_repair() {
+        use Code::*;
+        let waits: [(Code, &[u8]); 2] = [(NoLeader, &[]), (WaitsForDisks, &[])];
+        let silent: [(Code, &[u8]); 2] = [(RedisSilent, &[2]), (DiskElsewhere, &[2])];
+        let behind: [(Code, &[u8]); 2] = [(WritesWait, &[]), (CopyBehind, &[2])];
+        let dead: (Code, &[u8]) = (NodeSilent, &[3]);
+        let cases: [&[&[(Code, &[u8])]]; 12] = [
+            &[&waits, &silent, &[(RedisAbsent, &[1]), (DiskFull, &[1])]],
+            &[&waits, &silent, &[(RedisCannotStart, &[1]), (DiskFails, &[1])]],
+            &[&waits, &silent],
+            // A disk with little room does not explain why another member is missing.
+            &[&[(DiskFull, &[1]), dead], &waits],
+            &[&[(NoLeader, &[]), dead, (StartsSoon, &[])]],
+            &[&[(NoLeader, &[]), (NoCopies, &[]), dead, (WaitsForMembers, &[])]],
+            &[&[(NoLeader, &[]), (NoCopies, &[]), dead, (MembersConflict, &[1, 2])]],
+            &[&behind, &[dead, (SyncQueued, &[2])]],
+            &[&behind, &[(RedisIsolated, &[1])]],
+            &[&behind, &[(Paused, &[])]],
+            &[&behind, &[(Paused, &[]), dead]],
+            &[&[(WritesUnconfirmed, &[]), (Paused, &[]), (DiskSlow, &[1])]],
+        ];
+        for case in cases.map(<[_]>::concat) {
+            let problems = case.iter().map(|(code, hosts)| Problem {
+                code: *code,
+                nodes: hosts.iter().copied().map(node).collect(),
+                text: String::new(),
+            });
+            let first = sort_by_cause(problems.collect()).remove(0).problem.code;
+            assert_eq!(Some(first), case.last().map(|(code, _)| *code), "{case:?}");
+        }
     }
 
     #[test]

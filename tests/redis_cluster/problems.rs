@@ -40,7 +40,9 @@ fn in_cluster(code: Code) -> Result<&'static str, &'static str> {
         DiskFull => Ok("the volume has no room"),
         RewriteFails => Ok("the last rewrite of the AOF failed"),
         NotRecorded => Ok("the copy cannot be recorded"),
-        ResyncFails | CopyFormat | CopyEnds => Ok("the sync with the master is not complete"),
+        ResyncFails | CopyFormat | CopyEnds | SyncQueued => {
+            Ok("the sync with the master is not complete")
+        }
         CopyBehind | CopyLags => Ok("this replica lacks recent writes"),
         Stopping => Ok("the node stops"),
         SameMachine => Ok("the death of the machine"),
@@ -59,9 +61,8 @@ fn in_cluster(code: Code) -> Result<&'static str, &'static str> {
             Err("a cluster has no standby site, import or pause")
         }
         MembersConflict | MembersPending | MemberUnlisted | DisksUnranked | NoEpoch
-        | RankedByOffset | MetadataRefused | BusyThreshold | SettingRefused => {
-            Err("it belongs to the election")
-        }
+        | StartsSoon | WaitsForMembers | RankedByOffset | MetadataRefused | BusyThreshold
+        | SettingRefused => Err("it belongs to the election"),
         RescueBlocks | RescueUnpaused | RescueFails | RescuedWrites | RescuedElsewhere => {
             Err("Cluster starts a full sync by itself, so no copy can be rescued before it")
         }
