@@ -8,18 +8,20 @@ use std::process::Command;
 use hive_local::nodes::NodePart;
 use hive_status::TransitionKind;
 use hive_status::problem::Code;
-use hive_test_support::keys::put_with_retry;
+use hive_test_support::files::copy_dir;
+use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, run_cli, wait_for_explanation, write_file};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
+use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::problems::{
-    follow_advice, has_problem, read_status, wait_for_first_problem, wait_for_logged_problem,
-    wait_for_problem, wait_for_status, wait_until_healthy,
+    follow_advice, read_status, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
+    wait_for_status, wait_until_healthy,
 };
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
-use crate::helpers::volumes::require_volumes;
+use crate::helpers::volumes::{require_volumes, volume_of};
 
 const DURABLE_FLAGS: [&str; 3] = [QUORUM_FLAGS[0], QUORUM_FLAGS[1], "--sync-replicas=1"];
 
@@ -115,9 +117,9 @@ fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
     // The first full sync takes longer than this test.
     hive.options_mut().redis_args.extend(["--rdb-key-save-delay", "5000000"].map(String::from));
     (1..=2).for_each(|host| hive.restart(host, NodePart::Both));
-    follow_advice(&mut hive, 1, Code::WaitsForDisks, |hive| {
-        wait_for_output(hive, 1, &["start-without", "n3"], 0, &[]);
-    });
+    // A person need not wait until the hive starts by itself.
+    wait_for_problem(&hive, 1, Code::StartsSoon, "");
+    wait_for_output(&hive, 1, &["start-without", "n3"], 0, &["has started without"]);
     for host in [1, 2] {
         let parts = ["Writes have been down", "0 of the 1 that", "every write waits for 1 replica"];
         wait_for_status(&hive, host, "there is a master", |status| status.master.is_some());
@@ -142,12 +144,47 @@ fn disks_without_records_wait_until_a_person_names_all_but_one() {
         fs::remove_file(record).expect("the node has recorded");
         hive.restart(host, NodePart::Both);
     }
-    let waiting = wait::within("a node asks for a choice", LONG_TIMEOUT, || {
-        (1..=3).find(|host| has_problem(&read_status(&hive, *host), Code::DisksUnranked))
+    (1..=3).for_each(|host| wait_for_first_problem(&hive, host, Code::DisksUnranked));
+    follow_advice(&mut hive, 1, Code::DisksUnranked, |hive| {
+        wait_for_output(hive, 1, &["start-without", "n2", "n3"], 0, &[]);
     });
-    follow_advice(&mut hive, waiting, Code::DisksUnranked, |hive| {
-        wait_for_output(hive, waiting, &["start-without", "n2", "n3"], 0, &[]);
-    });
+}
+
+/// With `appendfsync always`, a Redis that cannot write its AOF exits.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn full_volumes_are_named_before_the_wait_that_they_cause() {
+    if !enter_namespaces("mount -t tmpfs -o size=16m volumes /mnt", &[]) {
+        return;
+    }
+    let Some(mut hive) = persistent_hive() else { return };
+    stop_all(&mut hive);
+    for host in 1..=3 {
+        let (volume, small) = (volume_of(&hive, host), PathBuf::from(format!("/mnt/{host}")));
+        copy_dir(&volume, &small);
+        fs::remove_dir_all(&volume).expect("the volume is moved");
+        std::os::unix::fs::symlink(small, volume).expect("a link takes its place");
+        hive.restart(host, NodePart::Both);
+    }
+    wait_until_healthy(&hive, &[1, 2, 3]);
+    put_with_retry(&hive, 1, "key", "value");
+    assert!(fs::write("/mnt/filler", vec![1; 16 << 20]).is_err(), "the volumes are full");
+    // Each Redis has to write more than fits into the last block of its AOF.
+    for host in 1..=3 {
+        let _ = hive.connect(hive.redis_addr(host)).and_then(|mut redis| {
+            query::<()>(&mut redis, "CONFIG SET replica-read-only no min-replicas-to-write 0")?;
+            query::<()>(&mut redis, "CONFIG SET replica-serve-stale-data yes")?;
+            query::<()>(&mut redis, &format!("SET large {}", "x".repeat(100_000)))
+        });
+    }
+    for host in 1..=3 {
+        wait_for_problem(&hive, host, Code::WaitsForDisks, "n1 and n2 and n3");
+        wait_for_first_problem(&hive, host, Code::DiskFull);
+    }
+    fs::remove_file("/mnt/filler").expect("the file exists");
+    (1..=3).for_each(|host| hive.restart(host, NodePart::Redis));
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &["key".to_owned()]);
 }
 
 fn aof_dir(hive: &Hive, host: u8) -> PathBuf {

@@ -9,8 +9,8 @@
 //!
 //! # Time
 //!
-//! A result must not depend on who gets the CPU, so no test limits how long something takes.
-//! `benches/failover` measures outages.
+//! A result must not depend on who gets the CPU, so no test of `tests/run` limits how long something
+//! takes. `benches/failover` measures outages.
 //!
 //! - Sidecars run with timeouts of a minute ([`helpers::hive`]), which is longer than a test waits
 //!   for anything. A busy machine cannot trigger them, and a failover that a test sees was not
@@ -39,6 +39,7 @@ mod import;
 mod import_dump;
 mod loading;
 mod logs;
+mod missing_member;
 mod outages;
 mod passwords;
 mod pause;

@@ -1,22 +1,25 @@
-//! Writes resume by themselves beside a quorum with K + 1 sound copies, and none is lost.
+//! Beside a quorum with K + 1 sound copies, writes resume by themselves, or `status` names the step
+//! after which they do. None is lost.
+
+use std::fs;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::wait;
 
-use crate::helpers::commands::{run_cli, secret_flag};
+use crate::helpers::commands::{pause_failovers, resume_failovers, run_cli, secret_flag};
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, SHORT_HOLD_TIMEOUT_FLAG, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
-use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
-use crate::helpers::servers::{open, query, query_redis};
-use crate::helpers::volumes::{
-    DURABLE_FLAGS, require_volumes, supports_volumes, wait_until_recorded,
+use crate::helpers::problems::{
+    advised_command, follow_advice, has_problem, read_status, wait_for_first_problem,
+    wait_for_problem, wait_for_status, wait_until_healthy,
 };
-
-/// Makes a save or a rewrite of one key last longer than a test waits.
-const ENDLESS_SAVES: &str = "CONFIG SET rdb-key-save-delay 100000000";
+use crate::helpers::servers::{ENDLESS_SAVES, open, query, query_redis};
+use crate::helpers::volumes::{
+    DURABLE_FLAGS, require_volumes, supports_volumes, volume_of, wait_until_recorded,
+};
 
 fn empty_hive() -> Option<Hive> {
     Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG, SHORT_HOLD_TIMEOUT_FLAG])
@@ -150,8 +153,94 @@ fn a_replica_that_hangs_in_its_full_sync_does_not_block_the_other() {
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
-    let Some(mut hive) = empty_hive() else { return };
+fn a_full_sync_that_waits_for_a_save_of_the_master_is_named() {
+    let Some((mut hive, master)) = start_persistent(&[]) else { return };
+    let [replica, dead] = all_but(master);
+    hive.kill(dead, NodePart::Both);
+    // The only key takes ten seconds.
+    for command in ["CONFIG SET rdb-key-save-delay 10000000", "BGSAVE"] {
+        query_redis::<()>(&hive, master, command);
+    }
+    query_redis::<()>(&hive, master, "CONFIG SET rdb-key-save-delay 0");
+    hive.kill(replica, NodePart::Redis);
+    hive.restart(replica, NodePart::Redis);
+    wait_for_first_problem(&hive, master, Code::SyncQueued);
+    assert_writes_resume(&mut hive, master);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_full_sync_behind_a_replica_that_hangs_is_named_if_the_leader_may_not_end_that() {
+    let Some((mut hive, master)) = start_persistent(&["--rdbcompression", "no"]) else { return };
+    let [waiting, hanging] = all_but(master);
+    let mut operator = open(&hive, hive.redis_addr(master));
+    for key in 0..40 {
+        query::<()>(&mut operator, &format!("SETRANGE bulk:{key} 500000 x")).expect("a write");
+    }
+    for command in [
+        "CONFIG SET rdb-key-save-delay 100000",
+        "ACL SETUSER operator on nopass ~* +@all",
+        "AUTH operator any",
+        "ACL SETUSER default -client|kill",
+    ] {
+        query::<()>(&mut operator, command).expect(command);
+    }
+    hive.kill(hanging, NodePart::Redis);
+    hive.restart(hanging, NodePart::Redis);
+    wait::until("a replica receives its copy", || {
+        hive.info_field(hanging, "master_sync_read_bytes").is_some_and(|bytes| bytes != "0")
+    });
+    hive.freeze(hanging, NodePart::Both);
+    query_redis::<()>(&hive, master, "CONFIG SET rdb-key-save-delay 0");
+    hive.kill(waiting, NodePart::Redis);
+    hive.restart(waiting, NodePart::Redis);
+    wait::until("the leader is refused", || hive.sidecar_log(master).contains("full_sync_stalled"));
+    wait_for_first_problem(&hive, master, Code::SyncQueued);
+    follow_advice(&mut hive, master, Code::SyncQueued, |_| {
+        query(&mut operator, advised_command(Code::SyncQueued)).expect("the links are closed")
+    });
+    assert_writes_resume(&mut hive, master);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn what_stops_writes_in_a_pause_is_named_and_ends_with_the_pause() {
+    let Some((mut hive, _)) = start_persistent(&["--enable-debug-command", "yes"]) else { return };
+    type Fault = fn(&mut Hive, u8);
+    let faults: [(Fault, Code); 3] = [
+        (|hive, master| query_redis(hive, master, "DEBUG CHANGE-REPL-ID"), Code::Paused),
+        (|hive, master| hive.kill(master, NodePart::Sidecar), Code::NodeSilent),
+        (hide_aof, Code::NotRecorded),
+    ];
+    for (fault, cause) in faults {
+        (1..=3).for_each(|host| hive.restart(host, NodePart::Both));
+        wait_until_healthy(&hive, &[1, 2, 3]);
+        let master = hive.wait_until_stable().master;
+        let [other, _] = all_but(master);
+        pause_failovers(&mut hive, master);
+        fault(&mut hive, master);
+        let asked = if cause == Code::NodeSilent { other } else { master };
+        wait_for_status(&hive, asked, &format!("{cause:?} stops writes"), |status| {
+            status.outage_cause().is_some_and(|it| it.code == cause.entry().id)
+                && status.master.is_some()
+                && has_problem(status, Code::Paused)
+        });
+        resume_failovers(&mut hive, other);
+        assert_writes_resume(&mut hive, other);
+    }
+}
+
+/// Redis keeps writing to its open file, but the sidecar finds no AOF to record.
+fn hide_aof(hive: &mut Hive, host: u8) {
+    let aof = volume_of(hive, host).join("appendonlydir");
+    fs::rename(&aof, aof.with_extension("away")).expect("the volume is writable");
+    query_redis::<()>(hive, host, "SET key value");
+}
+
+/// Gives two nodes of a default hive the durable settings, as n1 and n2 at the hosts 11 and 12, and
+/// stops the third.
+fn roll_out_until_the_last_pod_is_away() -> Option<Hive> {
+    let mut hive = empty_hive()?;
     // With priority 0, the last pod stays a replica.
     (1..=2).for_each(|host| start_member(&mut hive, host, &[]));
     start_member(&mut hive, 3, &["--priority=0"]);
@@ -164,9 +253,29 @@ fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
     }
     hive.delete_pod(3);
     wait_for_problem(&hive, 11, Code::SyncPending, " s at the latest, writes wait for them");
+    Some(hive)
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_first_activation_waits_for_the_last_pod_of_a_rollout() {
+    let Some(mut hive) = roll_out_until_the_last_pod_is_away() else { return };
     assert_writes_resume(&mut hive, 11);
     start_member(&mut hive, 13, &DURABLE_FLAGS);
     wait_until_in_force(&hive, 11, 2);
+}
+
+/// The wait for the last pod ends after two minutes, and with a restart of the sidecars. An election
+/// then needs all members.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn an_election_that_waits_for_the_last_pod_of_a_rollout_names_it() {
+    let Some(mut hive) = roll_out_until_the_last_pod_is_away() else { return };
+    (11..=12).for_each(|host| hive.kill(host, NodePart::Sidecar));
+    (11..=12).for_each(|host| hive.restart(host, NodePart::Sidecar));
+    (11..=12).for_each(|host| wait_for_first_problem(&hive, host, Code::WaitsForMembers));
+    start_member(&mut hive, 13, &DURABLE_FLAGS);
+    assert_writes_resume(&mut hive, 11);
 }
 
 #[test]

@@ -13,7 +13,8 @@ use hive_test_support::wait;
 use crate::helpers::commands::{create_dir, sorted_files};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG};
 use crate::helpers::volumes::{
-    kill_all, require_volumes, restart_without, start_persistent, volume_of, wait_until_recorded,
+    assert_waits_for_person, kill_all, require_volumes, restart_without, start_persistent,
+    volume_of, wait_until_recorded,
 };
 
 /// The releases that have volumes.
@@ -31,24 +32,41 @@ fn hive_files(commit: &str) -> PathBuf {
     stored_by(commit).join("hive")
 }
 
+/// Three members that do not run, with the volumes of this release.
+fn hive_on_volumes_of(commit: &str) -> Option<Hive> {
+    let mut hive = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG])?;
+    require_volumes(&hive)?;
+    // A node that starts for the first time gets an empty volume.
+    start_persistent(&mut hive, &[NAME_FLAG]);
+    kill_all(&mut hive);
+    for host in 1..=3 {
+        let _ = fs::remove_dir_all(volume_of(&hive, host));
+        copy_dir(&hive_files(commit).join(format!("n{host}")), &volume_of(&hive, host));
+    }
+    Some(hive)
+}
+
 /// The release was started without n1, whose old disk must not win.
 #[test]
 fn a_hive_starts_from_the_volumes_of_a_release_with_the_newest_disk() {
     for commit in RELEASES {
-        let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
-        let Some(()) = require_volumes(&hive) else { return };
-        // A node that starts for the first time gets an empty volume.
-        start_persistent(&mut hive, &[NAME_FLAG]);
-        kill_all(&mut hive);
-        for host in 1..=3 {
-            let _ = fs::remove_dir_all(volume_of(&hive, host));
-            copy_dir(&hive_files(commit).join(format!("n{host}")), &volume_of(&hive, host));
-        }
+        let Some(mut hive) = hive_on_volumes_of(commit) else { return };
         (1..=3).for_each(|host| hive.restart(host, NodePart::Both));
         assert_ne!(hive.wait_until_stable_for(LONG_TIMEOUT).master, 1, "{commit}");
         put_with_retry(&hive, 1, "upgraded", "yes");
         assert_all_have_keys(&mut hive, 1, &stored_keys());
     }
+}
+
+/// Their records do not say whether the copies have every write that they confirmed.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn two_volumes_of_a_release_wait_for_the_third() {
+    let Some(mut hive) = hive_on_volumes_of("5962851e") else { return };
+    (2..=3).for_each(|host| hive.restart(host, NodePart::Both));
+    assert_waits_for_person(&mut hive, 1);
+    put_with_retry(&hive, 2, "upgraded", "yes");
+    assert_all_have_keys(&mut hive, 2, &stored_keys());
 }
 
 #[test]

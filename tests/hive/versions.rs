@@ -27,7 +27,7 @@ use crate::helpers::commands::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 use crate::helpers::servers::query_redis;
-use crate::helpers::volumes::require_volumes;
+use crate::helpers::volumes::{recorded, require_volumes};
 
 #[test]
 #[ignore = "needs the latest release: a part of `tests/run all`"]
@@ -97,6 +97,11 @@ fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
         assert_all_have_keys(&mut hive, 1, &keys);
         for host in 1..=3 {
             assert_eq!(read_users(&hive, host), users, "{prefix}");
+            // The release must read a record with this line, and must not leave the line behind.
+            wait::until(&format!("{prefix}: only this version says that a copy counts"), || {
+                recorded(&hive, host, "counts-until").is_some() == (program == exe())
+            });
+            assert!(!hive.sidecar_log(host).contains("record_void"), "{prefix}");
         }
     }
 }

@@ -21,7 +21,8 @@ use crate::helpers::problems::{
 };
 use crate::helpers::servers::{first_reply_line, open, query_redis, write_keys_at_once};
 use crate::helpers::volumes::{
-    kill_all, persistent_hive, restart_without, start_persistent, volume_of, wait_until_recorded,
+    kill_all, persistent_hive, recorded, restart_without, start_persistent, volume_of,
+    wait_until_recorded,
 };
 
 /// Writes this many keys, and waits until the nodes have counted them.
@@ -38,14 +39,6 @@ fn mount(hive: &mut Hive, host: u8, volume: &Path) {
     fs::remove_dir_all(volume_of(hive, host)).expect("the volume is removed");
     fs::rename(volume, volume_of(hive, host)).expect("the other volume takes its place");
     hive.restart(host, NodePart::Both);
-}
-
-/// The first number of the newest term in the record of a node.
-fn recorded_data_version(hive: &Hive, host: u8) -> u16 {
-    let record = fs::read(volume_of(hive, host).join("redis-hive.record")).expect("a record");
-    let record = String::from_utf8_lossy(&record);
-    let terms = record.lines().filter_map(|line| line.strip_prefix("term ")?.split_once(' '));
-    terms.filter_map(|(version, _)| version.parse().ok()).max().unwrap_or(0)
 }
 
 #[track_caller]
@@ -138,7 +131,7 @@ fn a_disk_from_before_the_latest_start_without_is_kept_and_follows() {
     for _ in 0..2 {
         restart_without(&mut hive, 3);
         (first, version) = wait::until("the winner has recorded its start", || {
-            let versions = [1, 2].map(|host| (host, recorded_data_version(&hive, host)));
+            let versions = [1, 2].map(|host| (host, recorded(&hive, host, "term").unwrap_or(0)));
             versions.into_iter().find(|(_, recorded)| *recorded > version)
         });
     }

@@ -201,6 +201,28 @@ async fn nothing_is_recorded_until_the_rewrite_after_a_full_sync_has_succeeded()
 
 /// Of these three rewrites, only the first leaves the files complete. A full sync may end the save.
 #[tokio::test]
+async fn a_count_is_raised_and_withdrawn_while_no_record_can_be_written() {
+    let counting = |epoch: Option<u64>| Record { counts_until: epoch.map(Epoch), ..record(1) };
+    for (name, binary) in servers_with_volumes() {
+        let mut node = Node::recorded(&binary).await;
+        let written = node.order(VolumeOrder::Write(counting(Some(32)))).await;
+        assert_eq!(written, VolumeResult::Done, "{name}");
+        // An order cannot bring back a count that was withdrawn.
+        for (ordered, expected) in [(Some(64), Some(64)), (None, None), (Some(96), None)] {
+            // Redis is then in the same state as after a full sync.
+            node.server.config_set("rdb-key-save-delay", "60000000");
+            ["no", "yes"].into_iter().for_each(|it| node.server.config_set("appendonly", it));
+            let written = node.order(VolumeOrder::Write(record(2))).await;
+            assert_eq!(written, VolumeResult::Postponed, "{name}");
+            let counted = node.order(VolumeOrder::CountUntil(ordered.map(Epoch))).await;
+            assert_eq!(counted, VolumeResult::Done, "{name}");
+            kill_children(&node.server);
+            assert_eq!(node.restart_after(|_| {}).await, Some(counting(expected)), "{name}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_rewrite_that_waits_for_a_save_delays_the_record_only_if_the_files_lack_data() {
     for (name, binary) in servers_with_volumes() {
         for cause in ["BGREWRITEAOF", "appendonly", "full sync"] {

@@ -61,6 +61,9 @@ pub fn write_keys_at_once(
     keys
 }
 
+/// Makes a save or a rewrite of one key last longer than a test waits.
+pub const ENDLESS_SAVES: &str = "CONFIG SET rdb-key-save-delay 100000000";
+
 /// With [`SLOW_LOAD_ARGS`] or `--rdb-key-save-delay 2000`, Redis needs 20 s for this many keys.
 /// That is as long as a test waits for anything, so the test can interfere in time.
 pub const SLOW_KEY_COUNT: usize = 10_000;

@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::hive::http_code;
 use hive_test_support::prerequisites::skip;
 use hive_test_support::process::run_for_stdout;
@@ -11,8 +13,12 @@ use hive_test_support::wait;
 
 use super::commands::{run_cli, secret_flag};
 use super::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
+use super::problems::{follow_advice, has_problem, read_status, wait_for_first_problem};
 
 pub const DURABLE_FLAGS: [&str; 3] = ["--quorum=2", "--members=n1,n2,n3", "--sync-replicas=1"];
+
+/// A hive that starts by itself first waits this long for its missing members.
+pub const WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
 
 pub fn supports_volumes(hive: &Hive) -> bool {
     let version = run_for_stdout(Command::new(&hive.options().redis_server).arg("--version"), b"");
@@ -59,6 +65,33 @@ pub fn wait_until_recorded(hive: &Hive, hosts: &[u8]) {
 
 pub fn volume_of(hive: &Hive, host: u8) -> PathBuf {
     hive.dir().join(format!("node-{host}/redis"))
+}
+
+/// The first number in a line of the newest record of a node, if the record has that line.
+pub fn recorded(hive: &Hive, host: u8, line: &str) -> Option<u64> {
+    let number = |record: &str, name: &str| -> Option<u64> {
+        let mut values = record.lines().filter_map(|it| it.strip_prefix(name)?.strip_prefix(' '));
+        values.next()?.split(' ').next()?.parse().ok()
+    };
+    let file = std::fs::read(volume_of(hive, host).join("redis-hive.record")).ok()?;
+    let file = String::from_utf8_lossy(&file);
+    number(file.split("redis-hive-record").max_by_key(|it| number(it, "sequence"))?, line)
+}
+
+/// For two nodes that have just started after a total outage: checks that they do not start by
+/// themselves, and then starts them without `missing`.
+#[track_caller]
+pub fn assert_waits_for_person(hive: &mut Hive, missing: u8) {
+    let present = all_but(missing);
+    present.into_iter().for_each(|host| wait_for_first_problem(hive, host, Code::WaitsForDisks));
+    wait::holds_for("the hive waits", WAIT_FOR_MEMBERS + Duration::from_secs(8), || {
+        present.into_iter().all(|host| has_problem(&read_status(hive, host), Code::WaitsForDisks))
+    });
+    follow_advice(hive, present[0], Code::WaitsForDisks, |hive| {
+        let command = ["start-without", &format!("n{missing}")];
+        wait::until("the hive starts", || run_cli(hive, present[0], &command).success());
+    });
+    hive.wait_until_stable();
 }
 
 pub fn kill_all(hive: &mut Hive) {

@@ -1,0 +1,219 @@
+//! One of three members is down for good. In the persistent mode the volumes of the other two are
+//! enough. Otherwise `status` names the member, and the step that ends the wait.
+
+use std::time::{Duration, Instant};
+
+use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
+use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
+use hive_test_support::wait;
+
+use crate::helpers::commands::{run_cli, wait_for_explanation};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
+use crate::helpers::problems::{
+    follow_advice, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
+    wait_until_healthy,
+};
+use crate::helpers::servers::{ENDLESS_SAVES, query_redis};
+use crate::helpers::volumes::{
+    DURABLE_FLAGS, WAIT_FOR_MEMBERS, assert_waits_for_person, kill_all, persistent_hive, recorded,
+    require_volumes, wait_until_recorded,
+};
+
+/// Writes must work again this soon after the replica has its full sync on its disk.
+const RESUME_LIMIT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Master,
+    Replica,
+}
+
+/// Confirms some keys, and kills a replica. Returns the keys and that node.
+fn lose_a_replica(hive: &mut Hive) -> (Vec<String>, u8) {
+    put_with_retry(hive, 1, "probe", "x");
+    let keys = write_keys(hive, 1, "all", 20, 2);
+    let [_, dead] = all_but(hive.wait_until_stable().master);
+    hive.kill(dead, NodePart::Both);
+    (keys, dead)
+}
+
+/// Restarts the node with this role among the two that run.
+fn restart(hive: &mut Hive, dead: u8, role: Role, part: NodePart) {
+    let master = hive.wait_until_stable().master;
+    let host = match role {
+        Role::Master => master,
+        Role::Replica => 6 - dead - master,
+    };
+    hive.kill(host, part);
+    hive.restart(host, part);
+}
+
+fn assert_restarts_need_no_person(restarts: &[(Role, NodePart)], limit: Duration) {
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    let (mut keys, dead) = lose_a_replica(&mut hive);
+    let present = all_but(dead);
+    for &(role, part) in restarts {
+        // Only the two running members have these keys.
+        keys.extend(write_keys(&hive, present[0], &format!("{role:?}:{part:?}"), 20, 1));
+        restart(&mut hive, dead, role, part);
+        let on_disk = [
+            ("master_link_status", "up"),
+            ("aof_rewrite_in_progress", "0"),
+            ("aof_rewrite_scheduled", "0"),
+        ];
+        wait::within("the full sync is on the disk of the replica", LONG_TIMEOUT, || {
+            present.into_iter().any(|host| {
+                on_disk.iter().all(|(name, it)| hive.info_field(host, name).as_deref() == Some(it))
+            })
+        });
+        let synced_at = Instant::now();
+        put_with_retry(&hive, present[0], "probe", "x");
+        let took = synced_at.elapsed();
+        println!("{role:?}, {part:?}: a write works {took:.2?} after the full sync");
+        assert!(took <= limit, "{role:?}, {part:?}: writes resume only after {took:?}");
+        assert_all_have_keys(&mut hive, present[0], &keys);
+    }
+}
+
+#[test]
+fn writes_resume_after_the_replica_has_restarted_with_its_volume() {
+    assert_restarts_need_no_person(&[(Role::Replica, NodePart::Both)], wait::TIMEOUT);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn writes_resume_within_seconds_after_any_restart() {
+    let restarts = [NodePart::Both, NodePart::Redis]
+        .map(|part| [Role::Replica, Role::Master].map(|role| (role, part)));
+    assert_restarts_need_no_person(&restarts.concat(), RESUME_LIMIT);
+}
+
+/// The missing member was the master, and has a write that no replica has received.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() {
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    put_with_retry(&hive, 1, "probe", "x");
+    let mut keys = write_keys(&hive, 1, "before", 20, 2);
+    let missing = hive.wait_until_stable().master;
+    let present = all_but(missing);
+    present.into_iter().for_each(|host| hive.freeze(host, NodePart::Redis));
+    query_redis::<()>(&hive, missing, "SET unconfirmed x");
+    let offset = hive.info_counter(missing, "master_repl_offset");
+    wait::until("the master records the write", || {
+        recorded(&hive, missing, "offset") >= Some(offset)
+    });
+    kill_all(&mut hive);
+
+    let restarted_at = Instant::now();
+    present.into_iter().for_each(|host| hive.restart(host, NodePart::Both));
+    for host in present {
+        wait_for_first_problem(&hive, host, Code::StartsSoon);
+        let status = run_cli(&hive, host, &["status"]).unwrapped();
+        let names_wait = status.contains(&format!(" s, without the disk of n{missing}. In reach"));
+        assert!(names_wait && !status.contains("start-without"), "{status}");
+        let explanation = run_cli(&hive, host, &["explain"]).unwrapped();
+        assert!(explanation.contains("Cause: the hive starts by itself in "), "{explanation}");
+        wait_for_logged_problem(&hive, host, Code::StartsSoon);
+    }
+    hive.wait_until_stable_for(WAIT_FOR_MEMBERS + LONG_TIMEOUT);
+    assert!(restarted_at.elapsed() >= WAIT_FOR_MEMBERS, "{:?}", restarted_at.elapsed());
+    put_with_retry(&hive, present[0], "probe", "x");
+    keys.extend(write_keys(&hive, present[0], "after", 20, 1));
+    wait_for_explanation(&hive, present[0], &[], &[&format!("; without n{missing}")]);
+
+    hive.restart(missing, NodePart::Both);
+    wait_until_recorded(&hive, &[missing]);
+    assert_ne!(hive.wait_until_stable().master, missing);
+    assert_all_have_keys(&mut hive, missing, &keys);
+    assert!(!query_redis::<bool>(&hive, missing, "EXISTS unconfirmed"));
+    wait_for_problem(&hive, missing, Code::RescuedWrites, "-kept");
+}
+
+/// The records are from before the setting, as those in a snapshot are.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn with_wait_for_all_volumes_only_a_person_starts_without_a_member() {
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    let (keys, dead) = lose_a_replica(&mut hive);
+    kill_all(&mut hive);
+    hive.options_mut().sidecar_args.push("--wait-for-all-volumes".to_owned());
+    all_but(dead).into_iter().for_each(|host| hive.restart(host, NodePart::Both));
+    assert_waits_for_person(&mut hive, dead);
+    assert_all_have_keys(&mut hive, all_but(dead)[0], &keys);
+}
+
+/// The restart of a Redis skips all epochs that its node had reserved.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_record_reserves_more_epochs_and_withdraws_them_while_redis_rewrites() {
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    put_with_retry(&hive, 1, "probe", "x");
+    let master = hive.wait_until_stable().master;
+    let [rewriting, other] = all_but(master);
+    let counts_until = |hive: &Hive| recorded(hive, rewriting, "counts-until");
+    let reserved = wait::until("the copy counts", || counts_until(&hive));
+    wait::until("the replica has a key", || query_redis::<bool>(&hive, rewriting, "EXISTS probe"));
+    for command in [ENDLESS_SAVES, "BGREWRITEAOF"] {
+        query_redis::<()>(&hive, rewriting, command);
+    }
+    for _ in 0..2 {
+        hive.kill(other, NodePart::Redis);
+        hive.restart(other, NodePart::Redis);
+        wait_until_healthy(&hive, &[other]);
+    }
+    wait::until("the record reserves later epochs", || counts_until(&hive) > Some(reserved));
+    hive.kill(other, NodePart::Both);
+    put_with_retry(&hive, master, "confirmed", "by the rewriting replica");
+
+    query_redis::<()>(&hive, rewriting, "CONFIG SET appendfsync everysec");
+    wait::until("the record no longer says that the copy counts", || {
+        recorded(&hive, rewriting, "offset").is_some() && counts_until(&hive).is_none()
+    });
+    assert_eq!(hive.info_counter(rewriting, "aof_rewrite_in_progress"), 1);
+}
+
+fn assert_status_names_the_missing_member(has_volumes: bool, role: Role) {
+    let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
+    if has_volumes && require_volumes(&hive).is_none() {
+        return;
+    }
+    hive.options_mut().persistence = has_volumes;
+    hive.options_mut().sidecar_args.extend(DURABLE_FLAGS.map(String::from));
+    (1..=3).for_each(|host| hive.start_with(host, &[&format!("--member-name=n{host}")], &[]));
+    wait_until_healthy(&hive, &[1, 2, 3]);
+    let (keys, dead) = lose_a_replica(&mut hive);
+    restart(&mut hive, dead, role, NodePart::Both);
+    let present = all_but(dead);
+    if matches!(role, Role::Replica) {
+        hive.wait_until_stable();
+    }
+    for host in present {
+        wait_for_first_problem(&hive, host, Code::WaitsForMembers);
+        wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("epoch without n{dead}: "));
+        wait_for_problem(&hive, host, Code::WaitsForMembers, "confirms no write, even in sync");
+    }
+    follow_advice(&mut hive, present[0], Code::WaitsForMembers, |hive| {
+        hive.start_with(4, &[&format!("--member-name=n{dead}")], &[]);
+    });
+    put_with_retry(&hive, present[0], "probe", "x");
+    assert_all_have_keys(&mut hive, present[0], &keys);
+}
+
+#[test]
+fn without_volumes_status_says_why_the_replica_in_sync_confirms_nothing() {
+    assert_status_names_the_missing_member(false, Role::Replica);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn with_everysec_status_says_why_the_replica_in_sync_confirms_nothing() {
+    assert_status_names_the_missing_member(true, Role::Replica);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn with_everysec_status_says_why_no_node_leads_after_the_master_has_restarted() {
+    assert_status_names_the_missing_member(true, Role::Master);
+}
