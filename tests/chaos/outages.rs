@@ -1,8 +1,9 @@
 //! Total outages of hives with `--persistence aof`, on disks whose power is really cut.
 //!
 //! An outage has three random parts: the [`State`] in which it finds the hive, the way in which all
-//! nodes [`End`], and what becomes of a [`Volume`]. The nodes return in a random order. Then every
-//! write that was ever acknowledged is looked for, so an older or empty disk cannot win unnoticed.
+//! nodes [`End`], and what becomes of a [`Volume`]. The nodes return in a random order, and in half of
+//! the outages one stays away until clients write again. Then every write that was ever acknowledged
+//! is looked for, so an older or empty disk cannot win unnoticed.
 //! Some further outages come during an operation of the table of pairs, or right after it.
 
 use std::time::{Duration, Instant};
@@ -15,15 +16,18 @@ use hive_test_support::chaos::hive::VolumeSettings;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::now_us;
 use hive_test_support::redis_server::send;
+use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 
+use crate::pairs::operations::wait_for_all_volumes;
+use crate::pairs::scenario::Scenario;
 use crate::pairs::table::Mode;
 use crate::plan::Job;
 use crate::runner::{HiveSpec, Runner, SLOW_LOAD};
 use crate::status_audit::StatusAudit;
 use crate::step::{ChaosRun, SLOW_RECOVERY_TIMEOUT, StepResult};
 use crate::summary::OutageCounters;
-use crate::volumes::{Origin, WrongVolume, await_all, await_writes, is_master, run_command};
+use crate::volumes::{Origin, Start, WrongVolume, await_all, await_writes, is_master, run_command};
 use crate::{pairs, volumes};
 
 /// What docs/operate/volumes.md promises for `appendfsync everysec` and for a lost volume.
@@ -78,10 +82,11 @@ enum Volume {
     Returns,
     /// With `--sync-replicas 2`, two volumes do.
     ReturnsEmpty,
-    /// A person starts the hive without it. Later it returns, with its old data.
+    /// The hive starts without it: by itself with `--sync-replicas` and `appendfsync always`, and
+    /// otherwise by a person's command. Later it returns, with its old data.
     IsMissing,
-    /// The same, but a power cut follows during the first full sync, and then the master's
-    /// volume is missing instead.
+    /// A person starts the hive without it. A power cut follows during the first full sync, and then
+    /// the master's volume is missing instead.
     IsMissingTwice,
     IsWrong(Origin),
     /// Its member and another one get each other's volumes.
@@ -90,6 +95,12 @@ enum Volume {
 
 type Outage = (State, End, Volume);
 
+#[derive(Clone, Copy)]
+enum Plan {
+    Fixed(Outage),
+    Random { member_stays_away: bool },
+}
+
 /// The jobs for this many random outages.
 pub fn jobs(outages: u64) -> Vec<Job> {
     let job = |index: u64| -> Job {
@@ -97,7 +108,12 @@ pub fn jobs(outages: u64) -> Vec<Job> {
         let hive = HIVES[index as usize % HIVES.len()];
         Box::new(move |runner| {
             let (seed, with_operation) = (runner.seed + index, hive.0.has_volumes());
-            let outages = vec![None; count - usize::from(with_operation)];
+            // Half of the hives have an operation, so a member stays away in five of ten outages.
+            let (random, away) = if with_operation { (count - 1, 3) } else { (count, 2) };
+            let plan = |number| Plan::Random { member_stays_away: number < away };
+            let (mut outages, mut rng) =
+                ((0..random).map(plan).collect::<Vec<_>>(), Rng::new(seed));
+            outages.sort_by_cached_key(|_| rng.next_u64());
             if run_hive(runner, hive, seed, &outages) && with_operation {
                 pairs::run_power_cut(runner, &format!("outages {seed}"), hive.0, seed);
             }
@@ -109,21 +125,21 @@ pub fn jobs(outages: u64) -> Vec<Job> {
 /// The outages of a short run.
 pub fn run_sample(runner: &mut Runner) {
     let outages = [
-        Some((State::MasterDiskIsFull, End::PowerCut, Volume::IsMissing)),
-        Some((State::ReplicaLags, End::Stop, Volume::Returns)),
+        Plan::Fixed((State::MasterDiskIsFull, End::PowerCut, Volume::IsMissing)),
+        Plan::Fixed((State::ReplicaLags, End::Stop, Volume::Returns)),
     ];
     run_hive(runner, HIVES[0], runner.seed, &outages);
-    let outage = Some((State::MasterIsDown, End::PowerCut, Volume::Returns));
+    let outage = Plan::Fixed((State::MasterIsDown, End::PowerCut, Volume::Returns));
     run_hive(runner, HIVES[1], runner.seed, &[outage]);
 }
 
-/// Runs the outages on one hive; `None` is a random one. After a failure, the next outage gets a
-/// new hive. Returns false if no outage can run here.
+/// Runs the outages on one hive. After a failure, the next outage gets a new hive. Returns false if
+/// no outage can run here.
 fn run_hive(
     runner: &mut Runner,
     (mode, appendfsync): (Mode, &'static str),
     seed: u64,
-    outages: &[Option<Outage>],
+    outages: &[Plan],
 ) -> bool {
     let name = format!("outages {seed}");
     if !runner.is_selected(&name, "") {
@@ -141,7 +157,7 @@ fn run_hive(
     let volumes = Some(VolumeSettings { appendfsync, real_disks: true });
     let flags = format!("--sync-replicas {}", mode.sync_replicas());
     let mut hive = None;
-    for (number, outage) in (0..).zip(outages) {
+    for (number, plan) in (0..).zip(outages) {
         let mut spec = HiveSpec::new(seed * OUTAGES_PER_HIVE + number);
         (spec.mode, spec.volumes, spec.args) = (mode, volumes, &STOP_FLAGS);
         (spec.nodes, spec.load_config) = (mode.data_nodes(), SLOW_LOAD);
@@ -153,7 +169,10 @@ fn run_hive(
                 continue;
             }
         };
-        let outage @ (_, end, volume) = outage.unwrap_or_else(|| choose_outage(&mut chaos));
+        let outage @ (_, end, volume) = match *plan {
+            Plan::Fixed(outage) => outage,
+            Plan::Random { member_stays_away } => choose_outage(&mut chaos, member_stays_away),
+        };
         let (started_at, mut counters) = (Instant::now(), OutageCounters::default());
         let result = run_outage(&mut chaos, appendfsync == "always", outage, &mut counters);
         chaos.notes.drain(..).for_each(|note| println!("       {note}"));
@@ -165,7 +184,8 @@ fn run_hive(
             (End::Kill, Volume::Returns) => "all processes killed",
             (End::Stop, Volume::Returns) => "clean stop",
             (_, Volume::IsWrong(_) | Volume::IsSwapped) => "a wrong volume",
-            _ => "volumes lost",
+            (_, Volume::ReturnsEmpty) => "volumes lost",
+            (_, Volume::IsMissing | Volume::IsMissingTwice) => "a member stays away",
         };
         let row = format!("{flags}, appendfsync {appendfsync}, {kind}");
         *runner.summary.outages.entry(row).or_default() += counters;
@@ -188,7 +208,7 @@ fn sync_first_keys(chaos: ChaosRun) -> StepResult<ChaosRun> {
     Ok(chaos)
 }
 
-fn choose_outage(chaos: &mut ChaosRun) -> Outage {
+fn choose_outage(chaos: &mut ChaosRun, member_stays_away: bool) -> Outage {
     use State::*;
     let states = [
         InSync,
@@ -203,10 +223,14 @@ fn choose_outage(chaos: &mut ChaosRun) -> Outage {
         MasterDiskIsFull,
     ];
     let ends = [End::PowerCut, End::PowerCut, End::PowerCut, End::Kill, End::Stop];
-    let mut volumes = vec![Volume::Returns; 7];
-    volumes.extend([Volume::ReturnsEmpty, Volume::IsMissing].repeat(2));
-    volumes.extend([Volume::IsMissingTwice, Volume::IsSwapped]);
-    volumes.extend([Origin::OtherHive, Origin::EarlierLife, Origin::Snapshot].map(Volume::IsWrong));
+    let wrong = [Origin::OtherHive, Origin::EarlierLife, Origin::Snapshot].map(Volume::IsWrong);
+    let volumes = match member_stays_away {
+        true => [&[Volume::IsMissing; 7][..], &[Volume::IsMissingTwice]].concat(),
+        false => {
+            [&[Volume::Returns; 5][..], &[Volume::ReturnsEmpty; 2], &[Volume::IsSwapped], &wrong]
+                .concat()
+        }
+    };
     (chaos.rng.pick(&states), chaos.rng.pick(&ends), chaos.rng.pick(&volumes))
 }
 
@@ -219,6 +243,10 @@ fn run_outage(
     let written = |chaos: &ChaosRun| chaos.total_counters().writes;
     let (written_before, hosts) = (written(chaos), chaos.hive.hosts());
     volumes::first_snapshot(chaos)?;
+    let restores_snapshot = volume == Volume::IsWrong(Origin::Snapshot);
+    if restores_snapshot {
+        Scenario::run(chaos, None, |it| wait_for_all_volumes(it, true))?;
+    }
     let agreed = await_all(chaos)?;
     let wrong_volume = match volume {
         Volume::IsWrong(origin) => {
@@ -235,6 +263,15 @@ fn run_outage(
     chaos.hive.network.update(|net| net.heal())?;
     hosts.iter().try_for_each(|host| chaos.hive.disk(*host).map(Disk::free))?;
     let missing = start_again(chaos, master, volume, wrong_volume)?;
+    if let (Volume::IsMissing, Some(missing)) = (volume, missing) {
+        let start = match state {
+            _ if !(fsyncs_always && chaos.mode.is_durable()) => Start::ByPerson,
+            // The outage may have come between a full sync and its record.
+            State::ReplicaReturns | State::MasterReturns => Start::Either,
+            _ => Start::ByItself,
+        };
+        volumes::await_start_without(chaos, &[missing], start)?;
+    }
 
     let present: Vec<u8> = hosts.iter().copied().filter(|host| Some(*host) != missing).collect();
     let agreed = await_writes(chaos, &present)?;
@@ -270,7 +307,13 @@ fn run_outage(
         std::mem::take(&mut chaos.broken),
         audit.finish(),
     ];
-    violations.concat().into_iter().next().map_or(Ok(()), |violation| Err(violation.into()))
+    if let Some(violation) = violations.concat().into_iter().next() {
+        return Err(violation.into());
+    }
+    if restores_snapshot {
+        Scenario::run(chaos, None, |it| wait_for_all_volumes(it, false))?;
+    }
+    Ok(())
 }
 
 /// The master's volume matters most.
@@ -278,8 +321,8 @@ fn choose_victim(chaos: &mut ChaosRun, master: u8) -> u8 {
     if chaos.rng.chance(2, 3) { master } else { chaos.random_other(master) }
 }
 
-/// Does to the volumes what `volume` says, and starts the hive as a person would. Returns the
-/// member that is still missing then.
+/// Does to the volumes what `volume` says, and starts the pods as a person would. Returns the member
+/// that is still missing then.
 fn start_again(
     chaos: &mut ChaosRun,
     master: u8,
@@ -301,11 +344,7 @@ fn start_again(
     wrong_volume.iter().try_for_each(|it| it.attach(chaos))?;
     start_in_turn(chaos, &returning)?;
     wrong_volume.iter().try_for_each(|it| it.resolve(chaos, true).map(drop))?;
-    if volume == Volume::IsMissing {
-        volumes::start_without(chaos, victim)?;
-        return Ok(Some(victim));
-    }
-    Ok(None)
+    Ok((volume == Volume::IsMissing).then_some(victim))
 }
 
 /// Brings the hive into this state, and returns the node that is the master then.

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use hive_local::nodes::{NodePart, PROXY_PORT};
+use hive_status::problem::Code;
 use hive_test_support::agreement::Agreement;
 use hive_test_support::chaos::history::AckedWrite;
 use hive_test_support::chaos::hive::{ChaosHive, VolumeSettings};
@@ -17,10 +19,31 @@ use redis::{Connection, RedisResult};
 use serde_json::Value;
 
 use crate::runner::SECRET_FILE;
-use crate::step::{ChaosRun, StepResult, start_nodes, wait_finally};
+use crate::step::{
+    AllowedLoss, ChaosRun, ChaosStep, FINAL_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+    start_nodes, wait_finally,
+};
 
-/// The problem with which a hive asks a person to choose between copies.
-const CONFLICT: &str = "lineage-conflict";
+/// A hive that starts by itself first waits this long for its missing members.
+const WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
+/// Nodes that have just started need less than this to load their disks and to compare them.
+const MAX_UNDECIDED: Duration = Duration::from_secs(10);
+
+pub const RESTARTS_STEP: ChaosStep = ChaosStep {
+    name: "nodes restart with their volumes while members are down",
+    allowed_loss: AllowedLoss::None,
+    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+    run: restart_beside_dead_members,
+};
+
+/// How a hive has to start after a total outage from which a member does not return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    ByItself,
+    ByPerson,
+    /// The test does what `status` says.
+    Either,
+}
 
 /// Where a volume comes from that a person gives to a member by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +183,85 @@ pub fn swap(chaos: &mut ChaosRun, one: u8, other: u8) -> StepResult {
 
 // --- Starts without a member ---
 
+/// Switches off as many members as the hive can spare. Then the other nodes restart, one at a time,
+/// and in a long run sometimes all at once. No person helps.
+fn restart_beside_dead_members(chaos: &mut ChaosRun) -> StepResult {
+    await_all(chaos)?;
+    let (mut present, members) = (chaos.hive.hosts(), &chaos.hive.membership);
+    let spare = members.sync_replicas.min(present.len() - members.quorum());
+    present.sort_by_cached_key(|_| chaos.rng.next_u64());
+    let dead = present.split_off(present.len() - spare);
+    let fault = chaos.start_fault(format!("{dead:?} are down"), dead.clone());
+    chaos.hive.switch_off(&dead)?;
+    for _ in 0..3 {
+        await_writes(chaos, &present)?;
+        chaos.sleep_between(0, 1000);
+        let host = chaos.rng.pick(&present);
+        let part = chaos.rng.pick(&[NodePart::Both, NodePart::Redis]);
+        let restart = chaos.start_fault(format!("{part:?} of {host} restarts"), vec![host]);
+        chaos.hive.kill(host, part)?;
+        chaos.sleep_between(0, 1500);
+        let since = now_us();
+        wait::try_within("writes resume without a person", SLOW_RECOVERY_TIMEOUT, || {
+            find_writing_hive(chaos, &present, since)
+        })?;
+        chaos.end_fault(restart);
+    }
+    if chaos.long_run && chaos.rng.chance(1, 3) {
+        chaos.hive.switch_off(&present)?;
+        present.iter().try_for_each(|host| chaos.hive.restart(*host, NodePart::Both))?;
+        await_start_without(chaos, &dead, Start::ByItself)?;
+        await_writes(chaos, &present)?;
+    }
+    chaos.end_fault(fault);
+    await_all(chaos).map(drop)
+}
+
+/// For a hive whose other pods have just started after a total outage: waits until it has a master,
+/// and runs `start-without` only if `status` asks for that and the hive may need it.
+pub fn await_start_without(chaos: &mut ChaosRun, missing: &[u8], expected: Start) -> StepResult {
+    let (mut present, began) = (chaos.hive.hosts(), Instant::now());
+    present.retain(|host| !missing.contains(host));
+    let reported = |chaos: &ChaosRun, code| -> Option<Vec<String>> {
+        present.iter().map(|host| find_problem(&chaos.hive.status(*host)?, code)).collect()
+    };
+    // Nodes also wait for a disk until they have read it, so only a complete list of disks counts.
+    let asks_for_person = |chaos: &ChaosRun| {
+        let lists_all = |text: &String| {
+            let disks = text.split_once("In reach:").unwrap_or_default().1;
+            !disks.contains("loading") && disks.split("; ").count() == present.len()
+        };
+        reported(chaos, Code::WaitsForDisks).is_some_and(|texts| texts.iter().all(lists_all))
+    };
+    let starts_by_itself = wait_finally("status says how the hive starts", || {
+        present.iter().try_for_each(|host| chaos.hive.restart(*host, NodePart::Both)).ok()?;
+        let is_decided = expected == Start::ByPerson || began.elapsed() > MAX_UNDECIDED;
+        match reported(chaos, Code::StartsSoon) {
+            Some(_) => Some(true),
+            None => (is_decided && asks_for_person(chaos)).then_some(false),
+        }
+    })?;
+    if expected == if starts_by_itself { Start::ByPerson } else { Start::ByItself } {
+        let texts = reported(chaos, Code::WaitsForDisks).or(reported(chaos, Code::StartsSoon));
+        return Err(format!("the hive must start {expected:?}: {texts:?}").into());
+    }
+    if let (false, [missing]) = (starts_by_itself, missing) {
+        chaos.notes.extend((expected == Start::Either).then(|| "a person starts it".to_owned()));
+        return start_without(chaos, *missing);
+    }
+    // Many hives wait at the same time, so they are asked rarely.
+    wait::try_within("the hive starts by itself", WAIT_FOR_MEMBERS + FINAL_TIMEOUT, || {
+        std::thread::sleep(Duration::from_millis(500));
+        present.iter().any(|host| is_master(&chaos.hive, *host))
+    })
+    .map_err(|it| format!("NEVER: {it}"))?;
+    // With five members, the quorum may have been complete for one pause before the last pod.
+    if began.elapsed() < WAIT_FOR_MEMBERS - Duration::from_secs(5) {
+        return Err(format!("the hive waited only {:?} for {missing:?}", began.elapsed()).into());
+    }
+    Ok(())
+}
+
 /// Keeps all other pods running, and repeats `start-without` until the hive accepts it.
 pub fn start_without(chaos: &mut ChaosRun, missing: u8) -> StepResult {
     let (present, name) = (chaos.others(missing), format!("n{missing}"));
@@ -240,7 +342,7 @@ fn await_all_or_conflict(chaos: &mut ChaosRun) -> StepResult<Option<String>> {
         find_ready_hive(chaos, since).map(|_| None).or_else(|error| {
             let mut statuses =
                 chaos.hive.hosts().into_iter().filter_map(|it| chaos.hive.status(it));
-            statuses.find_map(|status| find_conflict(&status)).map(Some).ok_or(error)
+            statuses.find_map(|it| find_problem(&it, Code::LineageConflict)).map(Some).ok_or(error)
         })
     })?)
 }
@@ -261,9 +363,10 @@ fn find_ready_hive(chaos: &mut ChaosRun, since: u64) -> StepResult<Agreement> {
     }
 }
 
-fn find_conflict(status: &Value) -> Option<String> {
-    let conflict = status["diagnosis"].as_array()?.iter().find(|it| it["code"] == CONFLICT)?;
-    conflict["text"].as_str().map(str::to_owned)
+fn find_problem(status: &Value, code: Code) -> Option<String> {
+    let problem =
+        status["diagnosis"].as_array()?.iter().find(|it| it["code"] == code.entry().id)?;
+    problem["text"].as_str().map(str::to_owned)
 }
 
 /// The keys in all databases. Unlike `DBSIZE`, this also works at a detached Redis.
@@ -331,7 +434,7 @@ fn named_copies(hive: &ChaosHive) -> BTreeSet<PathBuf> {
     for status in hive.hosts().into_iter().filter_map(|host| hive.status(host)) {
         let rescued = status["disk"]["rescued"].as_array().into_iter().flatten();
         dirs.extend(rescued.filter_map(Value::as_str).map(|dir| Path::new(dir).to_owned()));
-        let conflict = find_conflict(&status).unwrap_or_default();
+        let conflict = find_problem(&status, Code::LineageConflict).unwrap_or_default();
         let words: Vec<&str> = conflict.split(|c: char| !c.is_alphanumeric()).collect();
         let named = hive.hosts().into_iter().filter(|host| words.contains(&&*format!("n{host}")));
         dirs.extend(named.map(|host| hive.data_dir(host)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::hive::ChaosHive;
 
-use super::operations::is_following;
+use super::operations::{is_following, wait_for_all_volumes};
 use super::scenario::Scenario;
 use crate::step::{StepResult, wait_finally};
 use crate::volumes::{self, Origin, WrongVolume};
@@ -19,6 +19,15 @@ pub fn attach_wrong_volume(it: &mut Scenario, origin: Origin) -> StepResult {
     volume.attach(it.chaos)?;
     start_pods(it, vec![host])?;
     volume.resolve(it.chaos, it.had_outage).map(drop)
+}
+
+/// One pod starts on an old snapshot, with the setting that the manual demands for that.
+pub fn restore_snapshot(it: &mut Scenario) -> StepResult {
+    volumes::first_snapshot(it.chaos)?;
+    wait_for_all_volumes(it, true)?;
+    attach_wrong_volume(it, Origin::Snapshot)?;
+    it.end_operation()?;
+    wait_for_all_volumes(it, false)
 }
 
 pub fn swap_volumes(it: &mut Scenario) -> StepResult {

@@ -91,6 +91,9 @@ pub fn run_random_operations(runner: &mut Runner, seed: u64) {
     if mode.is_durable() {
         steps.insert(rng.below(steps.len()), RANDOM_COVERED_STEP.boxed());
     }
+    if mode.has_volumes() {
+        steps.insert(rng.below(steps.len()), volumes::RESTARTS_STEP.boxed());
+    }
     let name = format!("operations {seed} ({}, {})", mode.name(), way_in.name());
     runner.run_steps(&name, hive_spec(mode, way_in, seed), &steps);
 }
@@ -102,6 +105,7 @@ pub fn run_sample_acts(runner: &mut Runner) {
     }
     let steps = [Operation::StartWithout, Operation::EarlierVolume]
         .map(|act| operation_step(act.name().to_owned(), Mode::Volumes, act, Fault::None));
+    let steps: Vec<_> = [volumes::RESTARTS_STEP.boxed()].into_iter().chain(steps).collect();
     runner.run_steps("acts", hive_spec(Mode::Volumes, WayIn::Node, runner.seed), &steps);
 }
 

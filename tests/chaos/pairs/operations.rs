@@ -49,7 +49,7 @@ pub fn run(it: &mut Scenario, operation: Operation) -> Attempt {
         Operation::ChangeOfK => change_k(it).map(Ok),
         Operation::ForeignVolume => acts::attach_wrong_volume(it, Origin::OtherHive).map(Ok),
         Operation::EarlierVolume => acts::attach_wrong_volume(it, Origin::EarlierLife).map(Ok),
-        Operation::Snapshot => acts::attach_wrong_volume(it, Origin::Snapshot).map(Ok),
+        Operation::Snapshot => acts::restore_snapshot(it).map(Ok),
         Operation::SwappedVolumes => acts::swap_volumes(it).map(Ok),
         Operation::StartWithout => acts::start_without_twice(it).map(Ok),
         Operation::StandbyOutage => promote_standby_site(it, true),
@@ -434,6 +434,15 @@ fn check_first_site_is_closed(
 /// StatefulSet. Otherwise each new pod is ready before an old one stops, as in a Deployment.
 pub fn roll_out(it: &mut Scenario, with_fault: bool) -> StepResult {
     replace_pods(it, &it.chaos.hive.hosts(), with_fault)
+}
+
+/// Rolls `--wait-for-all-volumes` out, or its removal.
+pub fn wait_for_all_volumes(it: &mut Scenario, is_set: bool) -> StepResult {
+    const FLAG: &str = "--wait-for-all-volumes";
+    let args = &mut it.chaos.hive.settings.sidecar_args;
+    args.retain(|arg| arg != FLAG);
+    args.extend(is_set.then(|| FLAG.to_owned()));
+    roll_out(it, false)
 }
 
 pub fn replace_pods(it: &mut Scenario, hosts: &[u8], with_fault: bool) -> StepResult {
