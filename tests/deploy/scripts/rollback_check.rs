@@ -75,6 +75,7 @@ fn a_rollback_changes_the_members_only_as_an_upgrade_may() {
         (&["0 1 2 3 4"], true, THREE, false),
         (&["0 1 2 3"], true, THREE, false),
         (&["0 1 2 3"], true, shrinking, true),
+        (&["0 1 2 at-another-site"], true, THREE, true),
         (&["0 1 2"], true, FOUR, true),
         (&["0 1 2"], true, FIVE, false),
         (&["0 1 2"], true, witness, false),

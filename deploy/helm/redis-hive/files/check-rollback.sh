@@ -27,7 +27,7 @@ missing_from() { # NAMES LIST
 }
 
 members=$(echo "${MEMBERS-}" | sed 's/:witness//g')
-has_leader='' refused=''
+first_pod=${PODS%%,*} has_leader='' refused=''
 for node in $NODES; do
     status=$(fetch_status "$node" | tr -d ' "\r\n')
     case $status in *listed:\[*) ;; *) continue ;; esac
@@ -39,7 +39,9 @@ for node in $NODES; do
         echo "$node has the members of this revision"
         exit
     fi
-    if [ -n "$(missing_from "$listed" "$members,$PODS")" ] || { [ -n "$members" ] && [ "$changes" -gt 1 ]; }; then
+    # The rollback deletes no member of another site.
+    deleted=$(missing_from "$listed" "$members,$PODS" | sed -n -E "/^${first_pod%-0}-(witness-)?[0-9]+\$/p")
+    if [ -n "$deleted" ] || { [ -n "$members" ] && [ "$changes" -gt 1 ]; }; then
         refused=$listed
     fi
 done
