@@ -80,9 +80,9 @@ enum SwitchoverStep {
     /// Detaching the master. It does not follow the successor yet: if the successor failed with a
     /// byte missing, the master would receive a full copy that is older than its own.
     Demoting,
-    /// Waiting for the successor to reach the detached master's final offset. The fields are that
-    /// offset and the start of the wait.
-    AwaitingFinalOffset(u64, Time),
+    /// Waiting for the successor to reach this final offset of the detached master, and for the members
+    /// to store the next epoch. That may take a write to their disks, and so gets all remaining time.
+    AwaitingFinalOffset(u64),
     /// Undoing the demotion of the master. The `Time` is when the rollback began.
     RollingBack(Rollback, Time),
 }
@@ -265,9 +265,9 @@ impl Election {
             }
             SwitchoverStep::Demoting => {
                 let offset = self.role.switchover_mut()?.order_result.take()?.ok()?.offset;
-                self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(offset, now));
+                self.role.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(offset));
             }
-            SwitchoverStep::AwaitingFinalOffset(offset, _)
+            SwitchoverStep::AwaitingFinalOffset(offset)
                 if self.poll_successor_offset(offset, now) =>
             {
                 return self.transfer_leadership();
@@ -316,9 +316,6 @@ impl Election {
             }
             SwitchoverStep::CatchingUp(_, since) if late(since) => {
                 format!("{to} did not catch up in time")
-            }
-            SwitchoverStep::AwaitingFinalOffset(_, since) if late(since) => {
-                format!("{to} did not receive the last bytes in time")
             }
             _ => return None,
         })
@@ -678,11 +675,10 @@ impl Role {
             SwitchoverStep::HoldingClients(_) => {
                 switchover.started_at + settings.stretch(HOLD_ACK_TIMEOUT)
             }
-            SwitchoverStep::CatchingUp(_, since)
-            | SwitchoverStep::AwaitingFinalOffset(_, since) => {
-                *since + settings.stretch(CATCH_UP_TIMEOUT)
-            }
-            SwitchoverStep::PausingWrites | SwitchoverStep::Demoting => {
+            SwitchoverStep::CatchingUp(_, since) => *since + settings.stretch(CATCH_UP_TIMEOUT),
+            SwitchoverStep::PausingWrites
+            | SwitchoverStep::Demoting
+            | SwitchoverStep::AwaitingFinalOffset(_) => {
                 switchover.started_at + settings.stretch(SWITCHOVER_TIMEOUT)
             }
             SwitchoverStep::RollingBack(rollback, since) => match rollback.tried_at {
