@@ -24,8 +24,9 @@ fn is_allowed(facts: &Facts) -> bool {
 /// What the record of a copy that counts should have in `counts_until`.
 pub(crate) fn wanted_epoch(facts: &Facts) -> Option<Epoch> {
     let highest = facts.epochs.highest();
+    let hears_of_leader = facts.heartbeats().any(|(_, _, it)| it.following.is_some());
     let epoch = match facts.counts_until() {
-        _ if facts.leadership().is_some() => highest,
+        _ if facts.leadership().is_some() || hears_of_leader => highest,
         Some(allowed) if allowed >= highest => allowed,
         _ => Epoch(highest.0 + EPOCH_RESERVE),
     };
