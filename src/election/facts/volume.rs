@@ -64,7 +64,9 @@ impl Facts {
     /// replaces the one in `INFO`, which starts anew with every process (rule 9.3).
     pub(crate) fn record_info_with_volume(&mut self, mut info: ReplicationInfo, now: Time) {
         // Redis flushes before it loads a full sync, and that load may fail between two readings.
-        let had_keys = self.local.info().map_or(info.is_attached(), |before| before.keys > 0);
+        // The keys of a loading AOF prove nothing, because it may delete them again.
+        let had_keys =
+            self.local.info().map_or(info.is_attached(), |it| it.keys > 0 && !it.loading);
         let loads_other_data = info.is_loading_from_sidecar()
             || (info.loading && !info.is_detached())
             || (had_keys && info.keys == 0);
@@ -113,8 +115,9 @@ impl Facts {
     pub(crate) fn refresh_started_from(&mut self, own: Option<Position>) {
         let heard = self.heartbeats().filter_map(|(_, _, it)| it.started_from);
         let earliest = heard.chain(self.started_from).chain(own).min_by_key(|it| it.epoch);
+        let in_sync = || self.all_copies().filter(|it| it.in_sync).count();
         let is_whole =
-            || self.absent_members().count() == 0 && self.all_copies().all(|it| it.in_sync);
+            || self.absent_members().count() == 0 && in_sync() >= self.data_member_count();
         self.started_from = earliest.filter(|_| !is_whole());
     }
 
@@ -258,5 +261,25 @@ impl Volume {
     /// The term and lineage that the local copy gets by the promotion that was ordered last.
     pub(crate) fn promotion(&self) -> Option<StoredCopy> {
         self.promotion
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{default_settings, replication_info};
+
+    #[test]
+    fn only_a_flush_after_the_load_ends_the_stored_copy() {
+        let mut facts = Facts::example(default_settings());
+        let (detached, upstream) = (replication_info(1, Some(2)), Some(crate::RedisAddr::DETACHED));
+        let detached = ReplicationInfo { upstream, link_up: false, has_backlog: false, ..detached };
+        assert!(detached.is_detached() && facts.record_volume_read(detached.run_id, None));
+        for (loading, keys, is_stored) in
+            [(true, 9, true), (true, 0, true), (false, 3, true), (false, 0, false)]
+        {
+            facts.record_info_with_volume(ReplicationInfo { loading, keys, ..detached }, Time(0));
+            assert_eq!(facts.volume.is_stored(), is_stored, "{keys} keys, loading: {loading}");
+        }
     }
 }

@@ -399,6 +399,49 @@ fn disks_that_are_slower_than_a_vote_still_elect() {
     });
 }
 
+#[test]
+fn a_switchover_waits_for_slow_disks() {
+    run_scenario(3, durable_volumes, |w| {
+        let [_, one, _] = start(w);
+        w.hosts.iter_mut().for_each(|host| host.volume.delay = 400 * MS);
+        w.run_for(2 * SEC);
+        switch_over(w, one);
+    });
+}
+
+/// It hears of the later epoch before it follows. After another restart it would announce its reserve.
+#[test]
+fn a_member_that_returns_to_a_leader_reserves_no_epoch() {
+    run_scenario(3, durable_volumes, |w| {
+        let [_, one, two] = start(w);
+        w.power_off(two);
+        w.run_for(3 * SEC);
+        switch_over(w, one);
+        let epoch = w.running_sidecar(one).election.role_summary().1;
+        w.start_hosts(&[two]);
+        w.assert_always(3 * SEC, "the record has no later epoch", |w| {
+            let until = w.hosts[two].volume.record.as_ref().and_then(|it| it.counts_until);
+            until <= Some(Epoch(epoch.0 + 6))
+        });
+    });
+}
+
+#[test]
+fn a_later_copy_is_kept_if_its_redis_starts_after_its_sidecar() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, one, two] = start(w);
+        write_without(w, master, &[one, two]);
+        w.start_hosts(&[one, two]);
+        assert!(w.await_write(one, VOLUME_WAIT + 5 * SEC));
+        w.power_on(master);
+        w.start_sidecar(master);
+        w.run_for(5 * SEC);
+        w.start_redis(master);
+        w.assert_converges_without_loss(10 * SEC);
+        assert_eq!(w.hosts[master].volume.kept.len(), 1);
+    });
+}
+
 /// Three copies confirm writes, but could begin no epoch.
 #[test]
 fn the_restart_of_a_replica_needs_no_new_epoch() {
