@@ -151,6 +151,7 @@ impl ProblemDetector {
         let fsync_always = snapshot.redis.volume.as_ref().is_some_and(|it| it.fsync_always);
         problems.extend(awaited_disks_problem(view, &self.member_name, fsync_always));
         problems.extend(awaited_members_problem(view));
+        problems.extend(unrecorded_voters_problem(view).filter(|_| fsync_always));
         problems.extend(queued_sync_problem(view, &snapshot.redis));
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
@@ -528,6 +529,19 @@ fn copy_problems(
         }
     }
     problems
+}
+
+/// Reports the running copies whose disks do not record while no node leads. Such a copy takes part in
+/// no new epoch (ELECTION 9.12), so the election may wait for it.
+fn unrecorded_voters_problem(view: &ElectionStatus) -> Option<Problem> {
+    let own = (view.me.ip, view.copy, !view.volume.as_ref()?.recorded && view.redis_responsive);
+    let peers = view.peers.iter().filter(|peer| peer.reachable && peer.redis_responsive);
+    let all = peers.map(|peer| (peer.node.ip, peer.copy, peer.unrecorded)).chain([own]);
+    let all =
+        all.filter(|(_, copy, unrecorded)| *unrecorded && copy.is_some_and(|it| it.is_running()));
+    let nodes: Vec<IpAddr> = all.map(|(ip, ..)| ip).collect();
+    (view.leadership.is_none() && view.sync.is_some() && !nodes.is_empty())
+        .then(|| Problem::new(Code::WritesUnrecorded, &[&format_nodes(&nodes)]).with_nodes(nodes))
 }
 
 /// Reports the replicas that have asked the local master for a full sync, and receive nothing yet.
@@ -1038,6 +1052,19 @@ mod tests {
         let rewriting = VolumeStatus { not_recorded: Some((start, String::new())), ..sound };
         assert_eq!(codes(rewriting.clone(), 9), []);
         assert_eq!(codes(rewriting, 10), [Code::NotRecorded]);
+    }
+
+    #[test]
+    fn a_disk_that_does_not_record_is_named_while_no_node_leads() {
+        let volume = Some(hive_election::VolumeStatus { recorded: true, ..Default::default() });
+        let mut view = ElectionStatus { volume, sync: Some(SyncStatus::default()), ..healthy() };
+        view.peers[1].unrecorded = true;
+        let nodes = |view: &ElectionStatus| unrecorded_voters_problem(view).map(|it| it.nodes);
+        assert_eq!(nodes(&view), None);
+        view.leadership = None;
+        assert_eq!(nodes(&view), Some(vec![node_id(3).ip]));
+        view.peers[1].copy.iter_mut().for_each(|it| it.stored = Some(Default::default()));
+        assert_eq!(nodes(&view), None, "no node records a copy that it has only loaded");
     }
 
     /// Every node names the same two nodes, whichever node is asked.

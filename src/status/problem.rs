@@ -260,7 +260,7 @@ problems! {
         says "there is no leader: no Redis accepts writes"
         means "clients wait, and receive an error after `--hold-timeout`"
         advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
-        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
+        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
@@ -285,7 +285,8 @@ problems! {
         says "the hive starts by itself {}, without the disk of {}. In reach: {}"
         means "no Redis has kept running, and the disks in reach have every acknowledged write. The hive prefers all members, so it waits 30 s for the others"
         advice "wait, or start the missing members"
-        see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
+        see "operate/troubleshooting.md#the-hive-waits-for-a-disk"
+        because NotRecorded;
     WaitsForDisks "waits-for-disks" Outage
         says "the hive waits for the disk of {}, which may have the newest data. In reach: {}. `redis-hive start-without {}` would lose {}"
         means "no Redis has kept running. The hive waits without a limit, unless the disks in reach are loaded and prove that they have every acknowledged write. With `--wait-for-all-volumes` it always waits"
@@ -341,7 +342,7 @@ problems! {
         says "writes wait, because the disk of {} has not recorded its copy"
         means "with `appendfsync always` a copy confirms only what its disk has. After a full sync, Redis first has to rewrite its AOF"
         advice "wait; if it lasts, run `redis-hive status` in the pod of that node"
-        because DiskFull DiskFails RewriteFails NotRecorded DiskElsewhere;
+        because DiskFull DiskFails RewriteFails NotRecorded DiskSlow DiskElsewhere;
     NoReplicas "no-replicas" Outage
         says "too few replicas are connected to the master: {} of the {} that a write needs"
         means "clients get `-NOREPLICAS`, because `--min-replicas-to-write` and `--sync-replicas` do not let the master write alone"
@@ -937,7 +938,7 @@ mod tests {
         let silent: [(Code, &[u8]); 2] = [(RedisSilent, &[2]), (DiskElsewhere, &[2])];
         let behind: [(Code, &[u8]); 2] = [(WritesWait, &[]), (CopyBehind, &[2])];
         let dead: (Code, &[u8]) = (NodeSilent, &[3]);
-        let cases: [&[&[(Code, &[u8])]]; 12] = [
+        let cases: [&[&[(Code, &[u8])]]; 13] = [
             &[&waits, &silent, &[(RedisAbsent, &[1]), (DiskFull, &[1])]],
             &[&waits, &silent, &[(RedisCannotStart, &[1]), (DiskFails, &[1])]],
             &[&waits, &silent],
@@ -946,6 +947,7 @@ mod tests {
             &[&[(NoLeader, &[]), dead, (StartsSoon, &[])]],
             &[&[(NoLeader, &[]), (NoCopies, &[]), dead, (WaitsForMembers, &[])]],
             &[&[(NoLeader, &[]), (NoCopies, &[]), dead, (MembersConflict, &[1, 2])]],
+            &[&[(NoLeader, &[]), dead, (WritesUnrecorded, &[2]), (DiskElsewhere, &[2])]],
             &[&behind, &[dead, (SyncQueued, &[2])]],
             &[&behind, &[(RedisIsolated, &[1])]],
             &[&behind, &[(Paused, &[])]],
