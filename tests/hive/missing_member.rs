@@ -11,7 +11,7 @@ use hive_test_support::wait;
 use crate::helpers::commands::{run_cli, wait_for_explanation};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::problems::{
-    follow_advice, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
+    follow_advice, read_status, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
     wait_until_healthy,
 };
 use crate::helpers::servers::{ENDLESS_SAVES, query_redis};
@@ -144,28 +144,28 @@ fn with_wait_for_all_volumes_only_a_person_starts_without_a_member() {
     assert_all_have_keys(&mut hive, all_but(dead)[0], &keys);
 }
 
-/// The restart of a Redis skips all epochs that its node had reserved.
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_record_reserves_more_epochs_and_withdraws_them_while_redis_rewrites() {
+fn a_record_follows_a_new_epoch_and_withdraws_its_count_while_redis_rewrites() {
     let Some(mut hive) = persistent_hive(&[]) else { return };
     put_with_retry(&hive, 1, "probe", "x");
     let master = hive.wait_until_stable().master;
     let [rewriting, other] = all_but(master);
     let counts_until = |hive: &Hive| recorded(hive, rewriting, "counts-until");
-    let reserved = wait::until("the copy counts", || counts_until(&hive));
+    let follows_epoch = |hive: &Hive| {
+        wait::until("the record counts until the present epoch", || {
+            counts_until(hive).filter(|epoch| *epoch == read_status(hive, rewriting).epoch)
+        })
+    };
+    let first_epoch = follows_epoch(&hive);
     wait::until("the replica has a key", || query_redis::<bool>(&hive, rewriting, "EXISTS probe"));
     for command in [ENDLESS_SAVES, "BGREWRITEAOF"] {
         query_redis::<()>(&hive, rewriting, command);
     }
-    for _ in 0..2 {
-        hive.kill(other, NodePart::Redis);
-        hive.restart(other, NodePart::Redis);
-        wait_until_healthy(&hive, &[other]);
-    }
-    wait::until("the record reserves later epochs", || counts_until(&hive) > Some(reserved));
-    hive.kill(other, NodePart::Both);
-    put_with_retry(&hive, master, "confirmed", "by the rewriting replica");
+    hive.kill(master, NodePart::Both);
+    hive.wait_until_stable();
+    put_with_retry(&hive, other, "confirmed", "with the rewriting copy");
+    assert!(follows_epoch(&hive) > first_epoch);
 
     query_redis::<()>(&hive, rewriting, "CONFIG SET appendfsync everysec");
     wait::until("the record no longer says that the copy counts", || {
