@@ -29,12 +29,11 @@ pub(super) fn awaited_disks_problem(
     let contents = if contents.is_empty() { "none".to_owned() } else { contents.join("; ") };
     let missing = view.volume.as_ref().map_or(&[][..], |volume| &volume.missing);
     if missing.is_empty() {
-        let is_unranked = is_complete
-            && disks.iter().all(|(_, it)| !it.has_data())
-            && disks.iter().filter(|(_, it)| it.info.keys > 0).count() > 1;
-        let reason = match view.wait_reason.kind {
-            WaitKind::Disks => &view.wait_reason.text,
-            _ if is_unranked => "several volumes have data but no record of its age",
+        let has_record = disks.iter().any(|(_, it)| it.has_data());
+        let with_keys = disks.iter().filter(|(_, it)| !has_record && it.info.keys > 0).count();
+        let reason = match (view.wait_reason.kind, with_keys) {
+            (WaitKind::Disks, 1..) => &view.wait_reason.text,
+            (_, 2..) if is_complete => "several volumes have data but no record of its age",
             _ => return None,
         };
         return Some(Problem::new(Code::DisksUnranked, &[&reason, &contents]));
@@ -42,7 +41,9 @@ pub(super) fn awaited_disks_problem(
     let (members, arguments) = (missing.join(" and "), missing.join(" "));
     if let Some(left) = view.volume.as_ref().and_then(|volume| volume.starts_in) {
         let time = match left.as_secs() {
-            0 => "as soon as the disks in reach are loaded".to_owned(),
+            0 if disks.iter().any(|(_, it)| it.info.loading) => {
+                "as soon as the disks in reach are loaded".to_owned()
+            }
             seconds => format!("in {seconds} s"),
         };
         return Some(Problem::new(Code::StartsSoon, &[&time, &members, &contents]));
@@ -194,9 +195,12 @@ mod tests {
         let text = sentence(|it| starts_in(it, 12), true);
         let start = "the hive starts by itself in 12 s, without the disk of n3. In reach: n1 has 7";
         assert!(text.starts_with(start) && !text.contains("start-without"), "{text}");
-        assert!(
-            sentence(|it| starts_in(it, 0), true).contains("as soon as the disks in reach are")
-        );
+        assert!(sentence(|it| starts_in(it, 0), true).contains("by itself in 0 s"));
+        let loads = |it: &mut ElectionStatus| {
+            starts_in(it, 0);
+            it.peers[0].copy.iter_mut().for_each(|copy| copy.info.loading = true);
+        };
+        assert!(sentence(loads, true).contains("as soon as the disks in reach are loaded"));
     }
 
     /// n1 has the master, n2 is in sync but does not count, and n3 is missing.

@@ -900,9 +900,10 @@ mod tests {
             page.starts_with(
                 "Writes are down at 10.0.0.2.\n\
                  ! paused: no failover until `redis-hive resume` [paused]\n\
-                \x20 if the master dies during a pause, no other Redis takes its place\n\
+                \x20 if the master or its sidecar dies during a pause, no other Redis takes its\n\
+                \x20 place, and no replication link is repaired\n\
                 \x20 so: there is no leader: no Redis accepts writes\n\
-                \x20 -> `redis-hive resume` when the work is done\n\
+                \x20 -> `redis-hive resume` when the work is done, or if writes wait\n\
                  ! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n"
             ),
             "{page}"
