@@ -8,7 +8,7 @@ use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
 
-use crate::helpers::commands::{run_cli, wait_for_explanation};
+use crate::helpers::commands::{run_cli, secret_flag, wait_for_explanation};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::problems::{
     follow_advice, read_status, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
@@ -123,7 +123,10 @@ fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() 
     keys.extend(write_keys(&hive, present[0], "after", 20, 1));
     wait_for_explanation(&hive, present[0], &[], &[&format!("; without n{missing}")]);
 
-    hive.restart(missing, NodePart::Both);
+    // The hive must remember its start until it has seen the copy, not only the sidecar.
+    hive.restart(missing, NodePart::Sidecar);
+    present.into_iter().for_each(|host| wait_for_problem(&hive, host, Code::RedisSilent, ""));
+    hive.restart(missing, NodePart::Redis);
     wait_until_recorded(&hive, &[missing]);
     assert_ne!(hive.wait_until_stable().master, missing);
     assert_all_have_keys(&mut hive, missing, &keys);
@@ -162,10 +165,12 @@ fn a_record_follows_a_new_epoch_and_withdraws_its_count_while_redis_rewrites() {
     for command in [ENDLESS_SAVES, "BGREWRITEAOF"] {
         query_redis::<()>(&hive, rewriting, command);
     }
-    hive.kill(master, NodePart::Both);
-    hive.wait_until_stable();
-    put_with_retry(&hive, other, "confirmed", "with the rewriting copy");
-    assert!(follows_epoch(&hive) > first_epoch);
+    let (secret, name) = (secret_flag(&hive), format!("--member-name=n{other}"));
+    // A copy that was lost counts again only in a new epoch.
+    hive.remove(other);
+    hive.start_with(other, &[&DURABLE_FLAGS[..], &[&secret, &name]].concat(), &[]);
+    wait::until("the record follows a new epoch", || follows_epoch(&hive) > first_epoch);
+    put_with_retry(&hive, master, "probe", "y");
 
     query_redis::<()>(&hive, rewriting, "CONFIG SET appendfsync everysec");
     wait::until("the record no longer says that the copy counts", || {
