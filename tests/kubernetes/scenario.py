@@ -464,6 +464,9 @@ def outage_without_member() -> Iterator[tuple[str, str]]:
     yield absent, present
     wait_until("writes resume", all_apps_write)
     kubectl("uncordon", node)
+    kubectl("wait", "--for=condition=Ready", f"pod/{absent}", f"--timeout={TIMEOUT}s")
+    # If this pod was the master, it keeps its last, unconfirmed writes. `status` reports that until they are deleted.
+    kubectl("exec", absent, "--container=redis", "--", "sh", "-c", "rm -rf /data/rescued/*-kept")
 
 
 def start_by_itself() -> None:
