@@ -934,11 +934,12 @@ mod tests {
     #[test]
     fn the_status_begins_with_what_a_person_has_to_repair() {
         use Code::*;
-        let waits: [(Code, &[u8]); 2] = [(NoLeader, &[]), (WaitsForDisks, &[])];
-        let silent: [(Code, &[u8]); 2] = [(RedisSilent, &[2]), (DiskElsewhere, &[2])];
-        let behind: [(Code, &[u8]); 2] = [(WritesWait, &[]), (CopyBehind, &[2])];
-        let dead: (Code, &[u8]) = (NodeSilent, &[3]);
-        let cases: [&[&[(Code, &[u8])]]; 13] = [
+        type Found<'a> = (Code, &'a [u8]);
+        let waits: [Found; 2] = [(NoLeader, &[]), (WaitsForDisks, &[])];
+        let silent: [Found; 2] = [(RedisSilent, &[2]), (DiskElsewhere, &[2])];
+        let behind: [Found; 2] = [(WritesWait, &[]), (CopyBehind, &[2])];
+        let dead: Found = (NodeSilent, &[3]);
+        let cases: [&[&[Found]]; 13] = [
             &[&waits, &silent, &[(RedisAbsent, &[1]), (DiskFull, &[1])]],
             &[&waits, &silent, &[(RedisCannotStart, &[1]), (DiskFails, &[1])]],
             &[&waits, &silent],
