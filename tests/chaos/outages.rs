@@ -399,7 +399,9 @@ fn end_all(chaos: &mut ChaosRun, end: End) -> StepResult<u64> {
     if end == End::Stop {
         stop_in_turn(chaos, &hosts)?;
     }
-    let ended_at = now_us();
+    // A Redis that stops may wait ten seconds for a replica, long after its clients have gone.
+    let last_ack = chaos.load.history.last_ack().filter(|_| end == End::Stop);
+    let ended_at = last_ack.unwrap_or_else(now_us);
     match end {
         End::PowerCut | End::Stop => chaos.hive.cut_power(&hosts)?,
         End::Kill => chaos.hive.kill_at_once(&hosts)?,

@@ -259,6 +259,11 @@ impl ClientHistory {
         self.writers.iter().filter_map(|w| Some(lock(w).acks.first()?.acked_at)).min()
     }
 
+    /// When the last write was acknowledged.
+    pub fn last_ack(&self) -> Option<u64> {
+        self.writers.iter().filter_map(|w| Some(lock(w).acks.last()?.acked_at)).max()
+    }
+
     /// Whether a write that was sent after `time` has been acknowledged.
     pub fn has_write_sent_after(&self, time: u64) -> bool {
         self.writers.iter().any(|w| lock(w).acks.last().is_some_and(|ack| ack.sent_at > time))
