@@ -396,7 +396,11 @@ impl Election {
             _ if !is_held && restored.master_replids.is_empty() => Outcome::Failed(String::from(
                 "the local Redis lost the data before it became the master",
             )),
-            _ if !is_held && master.is_some() => Outcome::Lost,
+            _ if !is_held && master.is_some() => match self.facts.settings.persistence {
+                // The data may return from a volume, and wins if no client has written meanwhile.
+                true => Outcome::Undecided,
+                false => Outcome::Lost,
+            },
             _ if is_late && !restored.is_revocable() => Outcome::Undecided,
             _ => {
                 self.operations.restored = Some(restored);

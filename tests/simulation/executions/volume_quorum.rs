@@ -483,6 +483,22 @@ fn a_restore_outlives_an_outage_after_which_its_receiver_is_missing() {
     });
 }
 
+/// The receiver has recorded the new data, and its Redis ends before a replica has them.
+#[test]
+fn a_restore_is_not_reported_as_lost_while_a_volume_has_it() {
+    run_scenario(3, durable_volumes, |w| {
+        let [_, receiver, _] = start(w);
+        let (operation, _) = w.restore(receiver, 30);
+        w.expect(5 * SEC, "the receiver is the master", |w| w.is_master(receiver));
+        for host in (0..3).filter(|host| *host != receiver) {
+            w.block_redis_port(host, receiver, PathState::Dropped);
+        }
+        w.run_for(200 * MS);
+        w.crash_redis(receiver);
+        w.expect_failure(&operation, "shows whether");
+    });
+}
+
 #[test]
 fn a_quorum_of_volumes_opens_neither_a_standby_site_nor_a_site_that_was_taken_over() {
     run_scenario(3, standby_site, |w| {
