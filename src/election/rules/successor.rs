@@ -191,7 +191,9 @@ pub(crate) fn choose(
     by_operator: bool,
 ) -> Result<NodeId, String> {
     // A leader that chose the successor itself has already considered the priority.
-    let accepts_standby = if to.is_some() { !by_operator } else { facts.role.is_stopping() };
+    let master_node = facts.master().and_then(|it| facts.heartbeat(facts.node_of_redis(it.addr)));
+    let is_stopping = facts.role.is_stopping() || master_node.is_some_and(|it| it.stopping);
+    let accepts_standby = if to.is_some() { !by_operator } else { is_stopping };
     let check = |node| {
         if let Some(objection) = objection(facts, sync, node, Succession::Switchover) {
             return Err(objection.describe(node));

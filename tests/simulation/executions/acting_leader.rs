@@ -234,3 +234,22 @@ fn an_acting_leader_behind_a_partition_does_not_leave_the_master_refusing_writes
         },
     );
 }
+
+/// The leadership does not return to a sidecar in a crash loop, so another node has to move the master.
+#[test]
+fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() {
+    run_scenario(2, default_config, |w| {
+        w.hosts[B].priority = 0;
+        w.start_all(50 * MS);
+        for _ in 0..3 {
+            w.run_for(3 * SEC);
+            w.crash_sidecar(A);
+            w.run_for(300 * MS);
+            w.start_sidecar(A);
+        }
+        w.run_for(2 * SEC);
+        assert!(w.is_master(A) && w.leads(B));
+        w.stop_node(A);
+        w.expect(3 * SEC, "the master has moved", |w| w.is_master(B));
+    });
+}
