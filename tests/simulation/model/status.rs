@@ -412,9 +412,11 @@ impl World {
             if w.is_master(master) && !has_moved {
                 data = w.data(master);
             }
+            // The successor may be a node that the reporter knows only through others.
+            let mut followed = others.iter().filter_map(|other| w.followed_master(*other));
             has_moved |= w.hosts[master].redis.alive
                 && !w.is_master(master)
-                && others.iter().any(|other| w.is_master(*other));
+                && followed.any(|successor| w.is_master(successor));
             w.hosts[host].sidecar.is_none()
         });
         if !has_exited {
