@@ -110,8 +110,8 @@ impl Facts {
         self.started_from
     }
 
-    /// Adopts the earliest such start among `own` and those that the peers report, until all members
-    /// have copied the master.
+    /// Keeps the earliest start that this node or a peer knows. Forgets it when all members have
+    /// copied the master.
     pub(crate) fn refresh_started_from(&mut self, own: Option<Position>) {
         let heard = self.heartbeats().filter_map(|(_, _, it)| it.started_from);
         let earliest = heard.chain(self.started_from).chain(own).min_by_key(|it| it.epoch);

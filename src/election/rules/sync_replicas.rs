@@ -352,7 +352,7 @@ impl SyncReplicas {
             self.mark_copy_lost();
         }
         let Some(leadership) = facts.leadership().filter(|_| !self.copy.counts()) else { return };
-        // A copy that was given up stays lost, so writes must not wait for it in a new epoch either.
+        // A retired copy stays lost, so writes must not wait for it in a new epoch either.
         if self.copy == CopyCount::Lost || (retiring && !self.copy.is_lost_in(leadership.epoch)) {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows
             // of the loss, so wait until the leader hears this run of the sidecar.
@@ -775,7 +775,7 @@ fn is_own_epoch(facts: &Facts, epoch: Epoch) -> bool {
 /// Why an acknowledged write might be missing from all copies of these members; `None` if at
 /// least one of them must have every such write.
 fn copy_shortage(facts: &Facts, participants: &[Participant]) -> Option<CopyShortage> {
-    // If everybody on every list takes part, it does not matter that the lists conflict.
+    // Conflicting lists do no harm if all their members take part.
     let lists = facts.known_memberships();
     if lists
         .flat_map(Membership::data_members)

@@ -17,7 +17,7 @@ use crate::rng::Rng;
 use crate::volumes::Fsync;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
-/// The interval of the periodic checks, which also is that of heartbeats and of polls of Redis.
+/// The interval of the periodic checks, of heartbeats and of polls of Redis.
 const ROUND: Micros = 200 * MS;
 
 /// After a timeout, the news needs a poll and a heartbeat to reach every node, and a round to be
