@@ -8,8 +8,8 @@ use crate::facts::Facts;
 use crate::{Epoch, LineageId};
 
 /// Without a leader, a record allows this many epochs in advance. A disk may be slower than a vote may
-/// take, and each new attempt has a new epoch.
-const EPOCH_RESERVE: u64 = 32;
+/// take, and the attempts that fail meanwhile use about 20 epochs a second for each member.
+const EPOCH_RESERVE: u64 = 1000;
 
 /// Whether the settings of this node and of all that it hears let a stored copy count.
 fn is_allowed(facts: &Facts) -> bool {
