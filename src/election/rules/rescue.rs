@@ -103,7 +103,8 @@ impl RescueState {
     }
 
     /// Whether the hive may lack confirmed writes of this copy: it is another data set, the hive was
-    /// started without it or from an earlier position, or it has diverged. A person who names the member discards its copy.
+    /// started without it or from an earlier position, or it has diverged. A person who names the
+    /// member discards its copy.
     fn must_keep(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
         let is_other_lineage = own.lineage.is_some_and(|lineage| lineage != master.lineage)
             && !own.provisional_lineage

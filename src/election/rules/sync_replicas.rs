@@ -267,7 +267,8 @@ impl SyncReplicas {
 
     /// Decides once for each Redis process whether its copy counts, that is, still has every write
     /// that this node acknowledged. After a restart of the sidecar, only the metadata stored in
-    /// Redis for this very copy can show that, and after a restart of Redis only the record. Returns whether it has decided now.
+    /// Redis for this very copy can show that, and after a restart of Redis only the record.
+    /// Returns whether it has decided now.
     pub(crate) fn recover_copy_state(&mut self, facts: &Facts) -> bool {
         let is_new = |run_id| facts.has_read_metadata(run_id) && self.recovered_run != Some(run_id);
         let Some(info) = facts.local.info().filter(|info| is_new(info.run_id)) else {
