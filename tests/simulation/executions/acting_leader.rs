@@ -241,6 +241,8 @@ fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() 
     run_scenario(2, default_config, |w| {
         w.hosts[B].priority = 0;
         w.start_all(50 * MS);
+        // A node with an empty Redis would not wait for the move.
+        w.start_writers();
         for _ in 0..3 {
             w.run_for(3 * SEC);
             w.crash_sidecar(A);
@@ -251,5 +253,6 @@ fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() 
         assert!(w.is_master(A) && w.leads(B));
         w.stop_node(A);
         w.expect(3 * SEC, "the master has moved", |w| w.is_master(B));
+        assert!(w.hosts[A].redis.alive, "a failover may lose writes, unlike a switchover");
     });
 }
