@@ -196,14 +196,14 @@ impl Table {
 /// The median, and the range if the samples differ.
 pub fn format_spread(samples: &[f64]) -> String {
     let Some(median) = median(samples.to_vec()) else { return "-".to_owned() };
+    let min = samples.iter().copied().fold(median, f64::min);
+    let max = samples.iter().copied().fold(median, f64::max);
     let decimals = match median.abs() {
         100.0.. => 0,
         10.0.. => 1,
         _ => 2,
     };
-    let extreme = |choose| samples.iter().copied().fold(median, choose);
-    let [median, min, max] = [median, extreme(f64::min as fn(f64, f64) -> f64), extreme(f64::max)]
-        .map(|value| format_number(value, decimals));
+    let [median, min, max] = [median, min, max].map(|value| format_number(value, decimals));
     if min == max { median } else { format!("{median} ({min}-{max})") }
 }
 
