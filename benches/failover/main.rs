@@ -1,5 +1,16 @@
 //! A real hive of three nodes: what clients see of faults and switchovers, how soon a new hive
-//! accepts writes, and what an idle one costs. See `benches/README.md`.
+//! accepts writes, and what an idle one costs.
+//!
+//! The nodes run with default timings on loopback addresses. Every round starts with a healthy hive
+//! without keys, in which the leader's Redis is the master. It breaks the leader's node, waits until
+//! the other two agree on another leader, looks for every acknowledged key, and restarts the node.
+//!
+//! One client (`support/writer.rs`) uses another node and reconnects there; the errors are its
+//! errors. A second client uses the node that breaks and then another one, as behind a Service.
+//! SIGSTOP only resembles a lost machine, because the kernel still acknowledges packets and accepts
+//! connections. `benches/sentinel` and `benches/beside` cut the network instead.
+//!
+//! A slow round leaves its gaps, its errors and the logs of all nodes in `--out`.
 
 mod durable;
 mod outage;
@@ -16,17 +27,23 @@ use hive_test_support::hive::{HiveOptions, TestHive};
 use outage::{FAULTS, Fault};
 
 use crate::support::millis;
-use crate::support::table::{Budget, Metric, print_table};
+use crate::support::table::Table;
 
 /// How long a stopping sidecar keeps its clients. The default of 15 s would only prolong the
 /// rounds.
 const DRAIN_TIMEOUT: &str = "1s";
 
+/// The columns of the tables.
+const OUTAGE: &str = "write outage, ms";
+const OWN_OUTAGE: &str = "for clients of that node, ms";
+const ERRORS: &str = "errors";
+const LOST: &str = "writes lost";
+
 /// Measures real hives of three nodes.
 #[derive(Parser)]
 struct Arguments {
-    /// Number of rounds of each fault and of starts, and minimum number of idle samples
-    #[arg(long, default_value_t = 20)]
+    /// Number of rounds of each fault and of starts
+    #[arg(long, default_value_t = 11)]
     rounds: usize,
     /// Only these: node-killed, redis-killed, hive-killed, hive-terminated, hive-frozen,
     /// node-vanished, switchover, durable, start, idle
@@ -35,7 +52,7 @@ struct Arguments {
     /// One more argument for every sidecar, for example --hive-arg=--log-level=debug
     #[arg(long, allow_hyphen_values = true)]
     hive_arg: Vec<String>,
-    /// Where the logs of rounds over their budget go
+    /// Where the logs of slow rounds go
     #[arg(long, default_value = "benches/out")]
     out: PathBuf,
 }
@@ -62,110 +79,72 @@ fn main() {
         FAULTS.iter().map(|fault| fault.name).chain(["switchover", "durable", "start", "idle"]);
     support::check_selection("--only", &arguments.only, &known.collect::<Vec<_>>());
     let is_selected = |name: &str| support::is_selected(&arguments.only, name);
-    let mut table = Vec::new();
+    let mut table = Table::new("on the master's node");
     let faults: Vec<&Fault> = FAULTS.iter().filter(|fault| is_selected(fault.name)).collect();
     if !faults.is_empty() {
-        table.extend(measure_outages(&arguments, &faults));
+        measure_outages(&arguments, &faults, &mut table);
     }
     if is_selected("switchover") {
-        table.extend(measure_switchovers(&arguments));
+        measure_switchovers(&arguments, &mut table);
     }
     if is_selected("durable") {
-        table.extend(durable::measure_durable(arguments.rounds, arguments.default_options()));
+        durable::measure_durable(arguments.rounds, arguments.default_options(), &mut table);
     }
     if is_selected("start") {
-        table.extend(measure_startup(&arguments));
+        measure_startup(&arguments, &mut table);
     }
+    table.print();
     if is_selected("idle") {
-        table.extend(measure_idle(&arguments));
+        measure_idle(&arguments).print();
     }
-    print_table("Real servers, three nodes on one machine", &table);
 }
 
 /// The faults alternate, so that other load on the machine affects them equally.
-fn measure_outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Metric> {
+fn measure_outages(arguments: &Arguments, faults: &[&Fault], table: &mut Table) {
     let mut hive =
         TestHive::with_options(3, arguments.short_drain_options()).expect("a Redis server");
-    let mut table: Vec<[Metric; 4]> = faults.iter().map(|fault| fault_metrics(fault)).collect();
     for number in 1..=arguments.rounds {
-        for (fault, metrics) in faults.iter().zip(&mut table) {
+        for fault in faults {
             let round = outage::measure_outage(&mut hive, fault, number);
             let others = millis(round.other_client_outage);
             let own = round.own_client_outage.map(millis);
             let own_text = own.map_or(String::new(), |own| format!(", its own {own:.1} ms"));
-            let name = fault.name;
+            let (name, row) = (fault.name, fault.description);
             eprintln!(
                 "{number:3} {name:16} others {others:.1} ms{own_text}, errors {}, lost {}",
                 round.errors, round.lost_writes
             );
-            metrics[0].add(others);
-            own.into_iter().for_each(|own| metrics[1].add(own));
-            metrics[2].add(round.errors as f64);
-            metrics[3].add(round.lost_writes as f64);
-            let is_over_budget = (round.errors > 0 && !fault.changes_master())
+            table.add(row, OUTAGE, others);
+            own.into_iter().for_each(|own| table.add(row, OWN_OUTAGE, own));
+            table.count(row, ERRORS, round.errors);
+            table.count(row, LOST, round.lost_writes);
+            let is_unexpected = (round.errors > 0 && !fault.changes_master())
                 || (round.lost_writes > 0 && fault.hands_over())
-                || fault.other_client_budget.is_exceeded_by(others)
-                || fault
-                    .own_client_budget
-                    .zip(own)
-                    .is_some_and(|(budget, own)| budget.is_exceeded_by(own));
-            if is_over_budget {
+                || others.max(own.unwrap_or(0.0)) > fault.slow_millis;
+            if is_unexpected {
                 save_logs(arguments, &format!("{name}-{number}.log"), &round.logs.render());
             }
         }
     }
-    let has_samples = |metric: &Metric| !metric.is_empty();
-    table.into_iter().flatten().filter(has_samples).collect()
 }
 
-/// The two ways to reconnect alternate.
-fn measure_switchovers(arguments: &Arguments) -> Vec<Metric> {
+fn measure_switchovers(arguments: &Arguments, table: &mut Table) {
     let mut hive = TestHive::with_options(3, arguments.default_options()).expect("a Redis server");
-    let mut table = switchover::SwitchoverMetrics::new();
+    let row = "`switchover`, slowest of 10 writers";
     for number in 1..=arguments.rounds {
-        for (mode, (label, reconnect)) in switchover::RECONNECT_MODES.into_iter().enumerate() {
-            let round = switchover::measure_switchover(&mut hive, number, reconnect);
-            eprintln!(
-                "{number:3} switchover       {label}: worst {:.1} ms, nobody {:.1} ms, before {:.1} \
-                 ms, asked {:.1} ms, errors {}, lost {}, copies {}, \"{}\"",
-                round.worst_pause,
-                round.total_pause,
-                round.baseline_gap,
-                round.request_time,
-                round.errors,
-                round.lost_writes,
-                round.full_syncs,
-                round.response
-            );
-            if table.add(mode, &round) {
-                save_logs(
-                    arguments,
-                    &format!("switchover-{number}-{mode}.log"),
-                    &round.logs.render(),
-                );
-            }
+        let round = switchover::measure_switchover(&mut hive, number);
+        let switchover::SwitchoverResult { pause, errors, lost_writes, full_syncs, .. } = round;
+        eprintln!(
+            "{number:3} switchover       {pause:.1} ms, errors {errors}, lost {lost_writes}, \
+             full syncs {full_syncs}"
+        );
+        table.add(row, OUTAGE, pause);
+        table.count(row, ERRORS, errors);
+        table.count(row, LOST, lost_writes);
+        if pause > outage::SLOW_SWITCHOVER_MILLIS || errors + lost_writes > 0 || full_syncs > 0 {
+            save_logs(arguments, &format!("switchover-{number}.log"), &round.logs.render());
         }
     }
-    table.into_metrics()
-}
-
-fn fault_metrics(fault: &Fault) -> [Metric; 4] {
-    let description = fault.description;
-    let own = Metric::new(format!("{description}: outage, its own clients reconnecting"), "ms", 1);
-    let errors = Metric::new(format!("{description}: errors seen through another node"), "", 0);
-    let errors = if fault.changes_master() { errors } else { errors.with_budget(Budget::max(0.0)) };
-    let lost = Metric::new(format!("{description}: acknowledged writes lost"), "", 0);
-    let lost = if fault.hands_over() { lost.with_budget(Budget::max(0.0)) } else { lost };
-    [
-        Metric::new(format!("{description}: outage through another node"), "ms", 1)
-            .with_budget(fault.other_client_budget),
-        match fault.own_client_budget {
-            Some(budget) => own.with_budget(budget),
-            None => own,
-        },
-        errors,
-        lost,
-    ]
 }
 
 fn save_logs(arguments: &Arguments, name: &str, logs: &str) {
@@ -173,44 +152,28 @@ fn save_logs(arguments: &Arguments, name: &str, logs: &str) {
     let written =
         std::fs::create_dir_all(&arguments.out).and_then(|()| std::fs::write(&path, logs));
     match written {
-        Ok(()) => eprintln!("    over its budget, logs in {}", path.display()),
+        Ok(()) => eprintln!("    logs in {}", path.display()),
         Err(error) => eprintln!("    {}: {error}", path.display()),
     }
 }
 
-fn measure_startup(arguments: &Arguments) -> [Metric; 2] {
-    let mut table = [
-        Metric::new("three empty nodes started: first write", "ms", 0)
-            .with_budget(Budget::max(1500.0)),
-        Metric::new("three empty nodes started: a write through every proxy", "ms", 0),
-    ];
+fn measure_startup(arguments: &Arguments, table: &mut Table) {
     for number in 1..=arguments.rounds {
-        let (first, all) = startup_and_idle::measure_first_write(&arguments.short_drain_options());
-        eprintln!("{number:3} start            first {first:?}, every proxy {all:?}");
-        table[0].add(millis(first));
-        table[1].add(millis(all));
+        let first = startup_and_idle::measure_first_write(&arguments.short_drain_options());
+        eprintln!("{number:3} start            {first:?}");
+        table.add("for comparison: three empty nodes start", OUTAGE, millis(first));
     }
-    table
 }
 
-fn measure_idle(arguments: &Arguments) -> [Metric; 3] {
+fn measure_idle(arguments: &Arguments) -> Table {
     let mut hive =
         TestHive::with_options(3, arguments.short_drain_options()).expect("a Redis server");
-    let mut table = [
-        Metric::new("idle: CPU of one sidecar", "%", 3).with_budget(Budget::median(0.5)),
-        Metric::new("idle: the same by utime + stime", "%", 2).with_budget(Budget::median(0.5)),
-        Metric::new("idle: VmRSS of one sidecar", "MiB", 2).with_budget(Budget::max(10.0)),
-    ];
-    // Each pass gives three samples, one for each sidecar.
-    for number in 1..=arguments.rounds.div_ceil(3) {
-        for sample in startup_and_idle::sample_idle(&mut hive) {
-            eprintln!(
-                "{number:3} idle             {:.3} % ({:.2} %), {:.2} MiB",
-                sample.scheduler_cpu_percent, sample.tick_cpu_percent, sample.resident_mib
-            );
-            table[0].add(sample.scheduler_cpu_percent);
-            table[1].add(sample.tick_cpu_percent);
-            table[2].add(sample.resident_mib);
+    let mut table = Table::new("a sidecar at rest");
+    // A pass is long, and gives a sample of each sidecar.
+    for _ in 0..arguments.rounds.div_ceil(6) {
+        for (cpu_percent, resident_mib) in startup_and_idle::sample_idle(&mut hive) {
+            table.add("in a hive of three", "% of a CPU", cpu_percent);
+            table.add("in a hive of three", "resident memory, MiB", resident_mib);
         }
     }
     table

@@ -15,7 +15,6 @@ use crate::round::{
     wait_until_healthy,
 };
 use crate::support::millis;
-use crate::support::table::Budget;
 use crate::support::writer::writer_options;
 
 pub struct Fault {
@@ -24,11 +23,8 @@ pub struct Fault {
     pub description: &'static str,
     action: FaultAction,
     pub part: NodePart,
-    /// The limits in milliseconds for the outage of a client of another node.
-    pub other_client_budget: Budget,
-    /// The limits for a client of the faulty node, which then reconnects to another one. `None` if
-    /// the outage would only be the client's own timeout.
-    pub own_client_budget: Option<Budget>,
+    /// A round with a longer outage saves its logs.
+    pub slow_millis: f64,
 }
 
 enum FaultAction {
@@ -37,58 +33,50 @@ enum FaultAction {
     Freeze,
 }
 
-/// A gap of up to 10 ms is two round trips on a busy machine, and not an interruption.
-const NO_INTERRUPTION_BUDGET: Budget = Budget::median(10.0);
-pub const SWITCHOVER_BUDGET: Budget = Budget::median(20.0);
+pub const SLOW_SWITCHOVER_MILLIS: f64 = 20.0;
 
 pub const FAULTS: [Fault; 6] = [
     Fault {
         name: "node-killed",
-        description: "node killed (both SIGKILL)",
+        description: "sidecar and Redis killed",
         action: FaultAction::Kill,
         part: NodePart::Both,
-        other_client_budget: Budget::median_and_max(100.0, 500.0),
-        own_client_budget: Some(Budget::median_and_max(100.0, 500.0)),
+        slow_millis: 100.0,
     },
     Fault {
         name: "redis-killed",
         description: "Redis killed",
         action: FaultAction::Kill,
         part: NodePart::Redis,
-        other_client_budget: Budget::median(100.0),
-        own_client_budget: Some(Budget::median(100.0)),
+        slow_millis: 100.0,
     },
     Fault {
         name: "hive-killed",
-        description: "hive killed",
+        description: "sidecar killed",
         action: FaultAction::Kill,
         part: NodePart::Sidecar,
-        other_client_budget: NO_INTERRUPTION_BUDGET,
-        own_client_budget: Some(Budget::median(100.0)),
+        slow_millis: 100.0,
     },
     Fault {
         name: "hive-terminated",
-        description: "leader's hive stopped by SIGTERM, hands over",
+        description: "sidecar stopped by SIGTERM",
         action: FaultAction::Terminate,
         part: NodePart::Sidecar,
-        other_client_budget: SWITCHOVER_BUDGET,
-        own_client_budget: Some(SWITCHOVER_BUDGET),
+        slow_millis: SLOW_SWITCHOVER_MILLIS,
     },
     Fault {
         name: "hive-frozen",
-        description: "hive frozen (SIGSTOP)",
+        description: "sidecar frozen",
         action: FaultAction::Freeze,
         part: NodePart::Sidecar,
-        other_client_budget: NO_INTERRUPTION_BUDGET,
-        own_client_budget: None,
+        slow_millis: 10.0,
     },
     Fault {
         name: "node-vanished",
-        description: "node vanishes (both SIGSTOP)",
+        description: "sidecar and Redis frozen",
         action: FaultAction::Freeze,
         part: NodePart::Both,
-        other_client_budget: Budget::max(1300.0),
-        own_client_budget: None,
+        slow_millis: 1300.0,
     },
 ];
 
@@ -143,7 +131,8 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
     others.rotate_left(number % 2);
     let proxies: Vec<_> = others.iter().map(|other| hive.write_addr(*other)).collect();
     let mut clients = vec![Writer::spawn("others", writer_options(&proxies[..1]))];
-    if fault.own_client_budget.is_some() {
+    // A client of a frozen sidecar would only measure its own timeout.
+    if !matches!(fault.action, FaultAction::Freeze) {
         clients.push(Writer::spawn("own", writer_options(&[hive.write_addr(host), proxies[1]])));
     }
     wait_for_writes(&clients, WRITES_PER_PHASE);

@@ -15,12 +15,6 @@ pub fn thread_cpu_seconds(name: &str) -> f64 {
     threads(std::process::id()).filter(has_name).filter_map(|task| task_cpu_seconds(&task)).sum()
 }
 
-/// `utime + stime` of a process, as `top` shows it. The kernel counts it in ticks of 10 ms.
-pub fn tick_cpu_seconds(pid: u32) -> f64 {
-    let ticks = |number| stat_field(pid, number).map_or(f64::NAN, |ticks| ticks as f64);
-    (ticks(14) + ticks(15)) / 100.0
-}
-
 /// `VmRSS` of a process. The kernel updates it lazily, so it is approximate.
 pub fn resident_mib(pid: u32) -> f64 {
     kib_field(&read_or_empty(format!("/proc/{pid}/status")), "VmRSS:").unwrap_or(f64::NAN) / 1024.0

@@ -1,4 +1,6 @@
-//! The client that `benches/README.md` describes, with which outages are measured.
+//! The client with which outages are measured. It sets a new key every 0.2 ms and waits 2 s for an
+//! answer. Its outage is the longest time between two acknowledged writes that had not ended when
+//! the fault began, including the pause before it reconnects.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use hive_test_support::client::ClientConfig;
 use hive_test_support::writer::WriterOptions;
 
 /// The pause between an error and the next connection.
-pub const RECONNECT_DELAY: Duration = Duration::from_millis(10);
+const RECONNECT_DELAY: Duration = Duration::from_millis(10);
 
 /// Writes through the first of `addrs`, and through the next one after each error.
 pub fn writer_options(addrs: &[SocketAddr]) -> WriterOptions {
