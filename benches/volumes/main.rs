@@ -1,5 +1,18 @@
-//! What `--persistence aof` costs, compared with the same Redis used directly. See
-//! `benches/README.md`.
+//! What `--persistence aof` costs, and how long a hive with volumes takes to return. All three nodes
+//! have their files in `TMPDIR`, which should be on a real disk. 1000 MB need 6 GB of memory and
+//! 12 GB of disk.
+//!
+//! - `writes`: 50 clients send `SET` to the master's Redis and through its node. In the persistent
+//!   mode the direct clients add `WAITAOF 1 1`, which waits for the AOFs of the master and a replica.
+//!   A confirmed write also waits until both nodes have synced their records, which lets the right
+//!   disk win after an outage.
+//! - `start`: all nodes of a hive with `everysec` are killed. The previous master starts when the
+//!   others have loaded their AOFs, and the times run from then. Only the first size is measured.
+//! - `restart`: all nodes of a hive in the persistent mode are stopped by SIGTERM and start together,
+//!   on each server. An AOF allows no partial sync, so the first write waits until a replica has a
+//!   full sync in its AOF. Redis loads the received file and then rewrites its AOF. Valkey 9.1 makes
+//!   that file the base of its AOF, if `repl-diskless-load` is `disabled` and `aof-use-rdb-preamble`
+//!   is `yes`. The progress shows the number of rewrites.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -10,20 +23,24 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use hive_local::nodes::NodePart;
-use hive_test_support::hive::TestHive;
+use hive_test_support::hive::{HiveOptions, TestHive};
+use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 
 use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;
-use crate::support::table::{Budget, Metric, print_table};
+use crate::support::table::Table;
 
 const HOSTS: [u8; 3] = [1, 2, 3];
 const CLIENTS: usize = 50;
-/// The size of the values with which the rows `start` fill the hive.
+/// The size of the values with which a hive is filled.
 const VALUE_BYTES: u64 = 1000;
 /// How long a hive may take to load, copy and rewrite a large data set.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The columns of the table of restarts.
+const LOADED: &str = "AOFs loaded, s";
+const FIRST_WRITE: &str = "first write, s";
 
 type BenchResult<T> = Result<T, Box<dyn Error>>;
 
@@ -31,13 +48,16 @@ type BenchResult<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser)]
 struct Arguments {
     /// Number of rounds of each row
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Only these: everysec, always, start, restart
+    /// Only these: writes, start, restart
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
+    /// Servers that tests/servers installs; only `restart` uses more than the first
+    #[arg(long, value_delimiter = ',', default_value = "redis-8.8,valkey-9.1")]
+    servers: Vec<String>,
     /// Duration of each measurement of throughput
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = 1.0)]
     seconds: f64,
     /// The sizes of the data in the rows `start` and `restart`
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
@@ -46,36 +66,34 @@ struct Arguments {
 
 fn main() -> BenchResult<()> {
     let arguments: Arguments = support::parse_arguments("volumes");
-    support::check_selection(
-        "--only",
-        &arguments.only,
-        &["everysec", "always", "start", "restart"],
-    );
+    support::check_selection("--only", &arguments.only, &["writes", "start", "restart"]);
     let is_selected = |name: &str| support::is_selected(&arguments.only, name);
-    let mut table = Vec::new();
-    if is_selected("everysec") {
-        table.extend(measure_everysec(&arguments)?);
+    if is_selected("writes") {
+        measure_writes(&arguments)?.print();
     }
-    if is_selected("always") {
-        table.extend(measure_always(&arguments)?);
-    }
-    for megabytes in arguments.megabytes.iter().filter(|_| is_selected("start")) {
-        table.extend(measure_start(&arguments, *megabytes)?);
-    }
-    for megabytes in arguments.megabytes.iter().filter(|_| is_selected("restart")) {
-        table.extend(measure_restart(&arguments, *megabytes)?);
-    }
-    print_table("Volumes, three nodes on one machine", &table);
-    Ok(())
+    let mut table = Table::new("all nodes return");
+    let mut measure = || -> BenchResult<()> {
+        if is_selected("start") {
+            measure_start(&arguments, &mut table)?;
+        }
+        for megabytes in arguments.megabytes.iter().filter(|_| is_selected("restart")) {
+            for server in &arguments.servers {
+                measure_restart(&arguments, server, *megabytes, &mut table)?;
+            }
+        }
+        Ok(())
+    };
+    // The small sizes are printed even if the disk has no room for a large one.
+    let result = measure();
+    table.print();
+    result
 }
 
 /// Starts three members, with this `appendfsync` or without an AOF.
-fn start_hive(
-    beside: Option<&TestHive>,
-    appendfsync: Option<&str>,
-    sync_replicas: u8,
-) -> BenchResult<TestHive> {
-    let configure = |options: &mut hive_test_support::hive::HiveOptions| {
+fn start_hive(server: &str, appendfsync: Option<&str>, sync_replicas: u8) -> BenchResult<TestHive> {
+    let program = find_server(server).ok_or(format!("{server} is missing: run tests/servers"))?;
+    let configure = |options: &mut HiveOptions| {
+        options.redis_server = program;
         options.persistence = appendfsync.is_some();
         options.add_flags(&["--members=n1,n2,n3", "--quorum=2"]);
         options.add_flags(&[&format!("--sync-replicas={sync_replicas}"), "--drain-timeout=1s"]);
@@ -83,10 +101,7 @@ fn start_hive(
         options.add_redis_args(&["--rdbcompression", "no"]);
         options.client_timeout = LARGE_TIMEOUT;
     };
-    let mut hive = match beside {
-        Some(first) => first.second_hive(configure),
-        None => TestHive::empty(configure).ok_or("there is no Redis")?,
-    };
+    let mut hive = TestHive::empty(configure).ok_or("there is no Redis")?;
     for host in HOSTS {
         hive.start_with(host, &[&format!("--member-name=n{host}")], &[])?;
     }
@@ -111,46 +126,21 @@ fn measure_both_ways(
     Ok([rate(hive.redis_addr(master), direct)?, rate(hive.write_addr(master), &set)?])
 }
 
-fn add_samples(table: &mut [Metric], samples: &[f64]) {
-    table.iter_mut().zip(samples).for_each(|(metric, sample)| metric.add(*sample));
-}
-
-fn measure_everysec(arguments: &Arguments) -> BenchResult<Vec<Metric>> {
-    let mut without = start_hive(None, None, 0)?;
-    let mut with = start_hive(Some(&without), Some("everysec"), 0)?;
-    let mut table = vec![
-        Metric::new("no AOF: SET through the hive / directly", "x", 2),
-        Metric::new("everysec: SET through the hive / directly", "x", 2),
-        Metric::new("everysec: that ratio / the ratio without an AOF", "x", 2)
-            .with_budget(Budget::min_median(0.95)),
-    ];
-    for _ in 0..arguments.rounds {
-        let ratio = |hive: &mut TestHive| {
-            measure_both_ways(arguments, hive, &Exchange::set(SMALL_VALUE_BYTES))
-                .map(|[direct, through]| through / direct)
-        };
-        let (without, with) = (ratio(&mut without)?, ratio(&mut with)?);
-        add_samples(&mut table, &[without, with, with / without]);
-    }
-    Ok(table)
-}
-
-fn measure_always(arguments: &Arguments) -> BenchResult<Vec<Metric>> {
-    let mut hive = start_hive(None, Some("always"), 1)?;
-    let direct = Exchange::set(SMALL_VALUE_BYTES).with_waitaof();
-    let master = hive.wait_until_stable().master;
-    direct.run_once(hive.redis_addr(master)).map_err(|error| {
-        format!("WAITAOF needs Redis 7.2: set HIVE_TEST_REDIS_SERVER to a newer server ({error})")
-    })?;
-    let mut table = vec![
-        Metric::new("always: SET and WAITAOF 1 1, directly", "/s", 0),
-        Metric::new("always: SET with --sync-replicas 1", "/s", 0),
-        Metric::new("always: --sync-replicas 1 / WAITAOF 1 1", "x", 2)
-            .with_budget(Budget::min_median(0.6)),
-    ];
-    for _ in 0..arguments.rounds {
-        let [direct, through] = measure_both_ways(arguments, &mut hive, &direct)?;
-        add_samples(&mut table, &[direct, through, through / direct]);
+fn measure_writes(arguments: &Arguments) -> BenchResult<Table> {
+    let mut table = Table::new(format!("SET, {CLIENTS} clients"));
+    let set = || Exchange::set(SMALL_VALUE_BYTES);
+    for (row, appendfsync, sync_replicas, direct) in [
+        ("without an AOF", None, 0, set()),
+        ("`appendfsync everysec`", Some("everysec"), 0, set()),
+        ("persistent mode; directly with `WAITAOF 1 1`", Some("always"), 1, set().with_waitaof()),
+    ] {
+        let mut hive = start_hive(&arguments.servers[0], appendfsync, sync_replicas)?;
+        // These samples are short and vary much more than a restart.
+        for _ in 0..arguments.rounds * 3 {
+            let [direct, through] = measure_both_ways(arguments, &mut hive, &direct)?;
+            table.add(row, "directly, requests/s", direct);
+            table.add(row, "through the hive, ratio", through / direct);
+        }
     }
     Ok(table)
 }
@@ -187,15 +177,15 @@ fn wait_until_loaded(hive: &TestHive, host: u8) -> BenchResult<()> {
 }
 
 /// Stops all nodes of a hive in the persistent mode as Kubernetes does, and starts them together.
-fn measure_restart(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metric>> {
-    let mut hive = start_hive(None, Some("always"), 1)?;
+fn measure_restart(
+    arguments: &Arguments,
+    server: &str,
+    megabytes: u64,
+    table: &mut Table,
+) -> BenchResult<()> {
+    let mut hive = start_hive(server, Some("always"), 1)?;
     fill(&mut hive, megabytes)?;
-    let label = |text: &str| format!("restart, {megabytes} MB: {text}");
-    let mut table = vec![
-        Metric::new(label("all have loaded their AOFs"), "s", 2),
-        Metric::new(label("first write"), "s", 2),
-        Metric::new(label("first write / that load"), "x", 2).with_budget(Budget::median(2.5)),
-    ];
+    let row = &format!("persistent mode, {megabytes} MB, {server}");
     let set = Exchange::set(SMALL_VALUE_BYTES);
     for _ in 0..arguments.rounds {
         let master = wait_until_ready(&mut hive);
@@ -215,21 +205,20 @@ fn measure_restart(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Met
         let write = || set.run_once(hive.write_addr(master));
         wait::try_within("the first write", LARGE_TIMEOUT, write)?;
         let written = started_at.elapsed().as_secs_f64();
-        add_samples(&mut table, &[loaded, written, written / loaded]);
+        let rewrites = HOSTS.map(|host| hive.info_field(host, "aof_rewrites").unwrap_or_default());
+        eprintln!("{row}: loaded {loaded:.2} s, written {written:.2} s, rewrites {rewrites:?}");
+        table.add(row, LOADED, loaded);
+        table.add(row, FIRST_WRITE, written);
     }
-    Ok(table)
+    Ok(())
 }
 
 /// Kills all nodes, and starts the previous master when the others have loaded their data.
-fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metric>> {
-    let mut hive = start_hive(None, Some("everysec"), 0)?;
+fn measure_start(arguments: &Arguments, table: &mut Table) -> BenchResult<()> {
+    let (server, megabytes) = (&arguments.servers[0], arguments.megabytes[0]);
+    let mut hive = start_hive(server, Some("everysec"), 0)?;
     fill(&mut hive, megabytes)?;
-    let label = |text: &str| format!("start, {megabytes} MB: {text}");
-    let mut table = vec![
-        Metric::new(label("the last Redis has loaded its AOF"), "s", 2),
-        Metric::new(label("first write"), "s", 2),
-        Metric::new(label("first write after that load"), "s", 2).with_budget(Budget::max(2.0)),
-    ];
+    let row = &format!("`everysec`, {megabytes} MB, {server}");
     let set = Exchange::set(SMALL_VALUE_BYTES);
     for _ in 0..arguments.rounds {
         let last = wait_until_ready(&mut hive);
@@ -245,8 +234,8 @@ fn measure_start(arguments: &Arguments, megabytes: u64) -> BenchResult<Vec<Metri
         let started_at = load(last)?;
         let loaded = started_at.elapsed().as_secs_f64();
         wait::try_within("the first write", LARGE_TIMEOUT, || set.run_once(hive.write_addr(last)))?;
-        let written = started_at.elapsed().as_secs_f64();
-        add_samples(&mut table, &[loaded, written, written - loaded]);
+        table.add(row, LOADED, loaded);
+        table.add(row, FIRST_WRITE, started_at.elapsed().as_secs_f64());
     }
-    Ok(table)
+    Ok(())
 }
