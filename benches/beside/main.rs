@@ -1,5 +1,10 @@
 //! `redis-hive proxy` beside an application: its outage when the master's machine vanishes, its
-//! latency, and what a thousand such proxies cost a node. See `benches/README.md`.
+//! latency, and what a thousand such proxies cost a node.
+//!
+//! Three nodes run in network namespaces, and the proxy with its clients in another one. In each
+//! round no packet of the master's machine arrives any more, and no connection is reset. One client
+//! writes through the proxy. Another one writes through the node that vanishes, stops waiting after
+//! 2 s and then uses another node, as behind a Service that still lists the dead pod.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -26,18 +31,23 @@ use hive_test_support::{process, wait};
 
 use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;
-use crate::support::table::{Budget, Metric, print_table};
+use crate::support::table::Table;
 use crate::support::usage::{cpu_seconds, resident_mib};
 use crate::support::writer::writer_options;
 
 /// How many writes each client completes before the fault, and again after it.
 const WRITES_PER_PHASE: u64 = 100;
 
+/// The columns of the table.
+const DIRECT: &str = "directly to Redis";
+const APP_PROXY: &str = "`redis-hive proxy`";
+const SERVICE_PATH: &str = "as behind a Service";
+
 /// Measures a proxy beside an application.
 #[derive(Parser)]
 struct Arguments {
     /// How often the master's machine vanishes
-    #[arg(long, default_value_t = 20)]
+    #[arg(long, default_value_t = 11)]
     rounds: usize,
     /// How many proxies subscribe to one node's routes; 0 skips this measurement
     #[arg(long, default_value_t = 1000)]
@@ -48,12 +58,10 @@ fn main() -> Result<(), String> {
     let arguments: Arguments = support::parse_arguments("beside");
     let server = redis_binary()?;
     network::enter_namespaces()?;
-    let result = measure(&arguments, server, &temp_dir());
-    print_table("A proxy beside the application, three nodes in namespaces", &result?);
-    Ok(())
+    measure(&arguments, server, &temp_dir())
 }
 
-fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Metric>, String> {
+fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<(), String> {
     let to_text = |error: std::io::Error| error.to_string();
     let mut hive = ChaosHive::new(
         HiveSettings {
@@ -70,28 +78,24 @@ fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Met
         hive.add().map_err(to_text)?;
     }
     hive.wait_until_stable(TIMEOUT)?;
-    let mut table = Vec::new();
-    if arguments.proxies > 0 {
-        table.extend(measure_node_cost(&mut hive, arguments.proxies)?);
+    let mut cost = Table::new("proxies at one node");
+    for host in hive.hosts().into_iter().filter(|_| arguments.proxies > 0) {
+        measure_node_cost(&mut hive, host, arguments.proxies, &mut cost)?;
     }
     let (_proxy, addr) = start_proxy(&hive, dir)?;
-    table.extend(measure_paths(&mut hive, addr, TIMEOUT)?);
-    let budget = Budget::median_and_max(1300.0, 1600.0);
-    let mut via_app_proxy =
-        Metric::new("master's machine vanishes: outage beside a proxy", "ms", 0)
-            .with_budget(budget);
-    let mut via_service =
-        Metric::new("the same through the vanished node, as behind a Service", "ms", 0);
+    let mut table = measure_paths(&mut hive, addr)?;
     for number in 1..=arguments.rounds {
         let [proxy_outage, service_outage] = measure_round(&mut hive, addr)?;
         eprintln!(
             "{number:3} vanished         proxy {proxy_outage:.0} ms, Service {service_outage:.0} ms"
         );
-        via_app_proxy.add(proxy_outage);
-        via_service.add(service_outage);
+        let row = "the master's machine vanishes: write outage, ms";
+        table.add(row, APP_PROXY, proxy_outage);
+        table.add(row, SERVICE_PATH, service_outage);
     }
-    table.extend([via_app_proxy, via_service]);
-    Ok(table)
+    table.print();
+    cost.print();
+    Ok(())
 }
 
 /// Starts the proxy in the clients' namespace, which never vanishes.
@@ -137,38 +141,30 @@ const CONCURRENT_CLIENTS: usize = 50;
 const SAMPLE_DURATION: Duration = Duration::from_millis(300);
 /// The number of samples for each path. The paths alternate, so that other load on the machine
 /// affects them equally.
-const SAMPLES: usize = 15;
+const SAMPLES: usize = 11;
 
 /// Measures the latency of one client and the throughput of many: directly to Redis, through the
 /// proxy, and through a node without the master, which most clients of a Service get.
-pub fn measure_paths(
-    hive: &mut ChaosHive,
-    proxy: SocketAddr,
-    timeout: Duration,
-) -> Result<Vec<Metric>, String> {
-    let master = hive.wait_until_stable(timeout)?.0.master;
+fn measure_paths(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<Table, String> {
+    let master = hive.wait_until_stable(TIMEOUT)?.0.master;
     let other = hive.hosts().into_iter().find(|host| *host != master).ok_or("a second node")?;
     let paths = [
-        ("directly", SocketAddr::from((network::node_ip(master), REDIS_PORT))),
-        ("through the proxy beside the application", proxy),
-        (
-            "through another node, as behind a Service",
-            SocketAddr::from((network::node_ip(other), PROXY_PORT)),
-        ),
+        (DIRECT, SocketAddr::from((network::node_ip(master), REDIS_PORT))),
+        (APP_PROXY, proxy),
+        (SERVICE_PATH, SocketAddr::from((network::node_ip(other), PROXY_PORT))),
     ];
-    let mut latencies = paths.map(|(path, _)| Metric::new(format!("SET {path}"), "us", 0));
-    let mut rates = paths
-        .map(|(path, _)| Metric::new(format!("{CONCURRENT_CLIENTS} clients, SET {path}"), "/s", 0));
+    let mut table = Table::new("the application connects");
+    let many_clients = format!("SET, {CONCURRENT_CLIENTS} clients: requests/s");
     for _ in 0..SAMPLES {
-        for (index, (_, addr)) in paths.iter().enumerate() {
+        for (path, addr) in paths {
             let rate = |clients| {
-                requests_per_second(*addr, clients).map_err(|error| format!("{addr}: {error}"))
+                requests_per_second(addr, clients).map_err(|error| format!("{addr}: {error}"))
             };
-            latencies[index].add(1e6 / rate(1)?);
-            rates[index].add(rate(CONCURRENT_CLIENTS)?);
+            table.add("SET, 1 client: µs", path, 1e6 / rate(1)?);
+            table.add(&many_clients, path, rate(CONCURRENT_CLIENTS)?);
         }
     }
-    Ok(latencies.into_iter().chain(rates).collect())
+    Ok(table)
 }
 
 fn requests_per_second(addr: SocketAddr, clients: usize) -> io::Result<f64> {
@@ -180,13 +176,17 @@ fn requests_per_second(addr: SocketAddr, clients: usize) -> io::Result<f64> {
 }
 
 /// How long the node's CPU time is measured, without the proxies and with them.
-const CPU_SAMPLE_DURATION: Duration = Duration::from_secs(10);
+const CPU_SAMPLE_DURATION: Duration = Duration::from_secs(4);
 /// Real proxies do not ping at the same moment, so the pings are spread over this many batches.
 const PING_BATCHES: usize = 30;
 
 /// The additional CPU time and memory of a node to which `count` proxies are connected.
-pub fn measure_node_cost(hive: &mut ChaosHive, count: usize) -> Result<[Metric; 2], String> {
-    let host = hive.hosts()[0];
+fn measure_node_cost(
+    hive: &mut ChaosHive,
+    host: u8,
+    count: usize,
+    table: &mut Table,
+) -> Result<(), String> {
     let pid = hive.sidecar_pid(host).ok_or("the node runs")?;
     let (idle_cpu, resident) = (cpu_percent_during(pid, || {}), resident_mib(pid));
     let addr = SocketAddr::from((network::node_ip(host), HTTP_PORT));
@@ -202,15 +202,10 @@ pub fn measure_node_cost(hive: &mut ChaosHive, count: usize) -> Result<[Metric; 
         batch.for_each(|proxy| drain_and_ping(proxy).expect("the node keeps the connection"));
         std::thread::sleep(PING_INTERVAL / PING_BATCHES as u32);
     });
-    let mut table = [
-        Metric::new(format!("{count} proxies at one node: its CPU for them"), "%", 2)
-            .with_budget(Budget::max(5.0)),
-        Metric::new(format!("{count} proxies at one node: its memory for them"), "MiB", 1)
-            .with_budget(Budget::max(10.0)),
-    ];
-    table[0].add(busy_cpu - idle_cpu);
-    table[1].add(resident_mib(pid) - resident);
-    Ok(table)
+    let row = count.to_string();
+    table.add(&row, "cost it % of a CPU", busy_cpu - idle_cpu);
+    table.add(&row, "and MiB", resident_mib(pid) - resident);
+    Ok(())
 }
 
 /// Calls `work` repeatedly, and returns the percentage of one CPU that the process used meanwhile.

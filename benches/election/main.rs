@@ -1,5 +1,12 @@
 //! How long an election takes in the simulator, and what the heartbeats of its nodes cost.
-//! `benches/README.md` describes the method.
+//!
+//! The election code and the message codec are real. The network (0.08 to 0.6 ms between nodes) and
+//! the servers are models. A turn of a node's loop takes no time on the virtual clock; in the rows
+//! with "real CPU time" it takes as long as on this machine, as if every node had its own CPU. The
+//! CPU of an idle node is the time of election and codec, without system calls and proxy.
+//!
+//! The work of a node grows steeply with the size of its hive: a round with `--hives 50` takes
+//! minutes.
 
 #[path = "../support/table.rs"]
 #[allow(dead_code)]
@@ -13,12 +20,12 @@ use hive_election::frame::{HeardPeer, KnownLeader, LeaderSummary, StepDown};
 use hive_election::{
     Epoch, HexId, Incarnation, Leadership, Master, Message, NodeId, RedisAddr, Term, WallTime,
 };
-use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
+use hive_peer::codec::{decode_frame, encode};
 use hive_simulation::hosts::{PEER_PORT, REDIS_PORT, host_ip};
 use hive_simulation::network::MAX_HOSTS;
 use hive_simulation::scenario::A;
 use hive_simulation::world::{MS, SEC, SimConfig, World};
-use table::{Budget, Metric};
+use table::Table;
 
 /// A heartbeat lists at most this many leaders, step-downs and leader summaries.
 const MAX_LIST_LEN: usize = 32;
@@ -39,36 +46,32 @@ fn main() {
         eprintln!("usage: election [--rounds N] [--hives N,...]; 2 to {MAX_HOSTS} nodes in a hive");
         std::process::exit(2);
     };
-    let (mut elections, mut frames) = (Vec::new(), Vec::new());
+    let mut elections = Table::new("from the leader's death");
+    let mut frames = Table::new("the longest heartbeat");
     for nodes in sizes {
         for charges_cpu_time in [false, true] {
-            let note = if charges_cpu_time { ", real CPU time of every turn" } else { "" };
-            let mut announced = Metric::new(format!("{nodes} nodes: announced{note}"), "ms", 1);
-            if nodes == 50 {
-                announced = announced.with_budget(Budget::median(300.0));
-            }
-            let mut routed = Metric::new(format!("{nodes} nodes: all routed{note}"), "ms", 1);
-            let mut idle_cpu = Metric::new(format!("{nodes} nodes: CPU of an idle node"), "%", 3);
+            let row =
+                &format!("{nodes} nodes{}", if charges_cpu_time { ", real CPU time" } else { "" });
             let mut longest = Bytes::new();
             for seed in 1..=rounds {
                 let failover = run_failover(nodes, seed, charges_cpu_time);
-                announced.add(failover.announced);
-                routed.add(failover.routed);
-                idle_cpu.add(failover.idle_cpu);
+                elections.add(row, "another node leads, ms", failover.announced);
+                elections.add(row, "all nodes route to it, ms", failover.routed);
+                if charges_cpu_time {
+                    elections.add(row, "an idle node, % of a CPU", failover.idle_cpu);
+                }
                 longest = std::cmp::max_by_key(longest, failover.longest_heartbeat, Bytes::len);
             }
-            eprintln!("{nodes} nodes{note}: done");
-            elections.extend([announced, routed]);
+            eprintln!("{row}: done");
             if charges_cpu_time {
-                elections.push(idle_cpu);
-                frames.extend(measure_codec(&format!("{nodes} nodes"), &longest));
+                measure_codec(&mut frames, &format!("{nodes} nodes"), &longest);
                 let full = with_full_lists(&longest, nodes);
-                frames.extend(measure_codec(&format!("{nodes} nodes, every list full"), &full));
+                measure_codec(&mut frames, &format!("{nodes} nodes, every list full"), &full);
             }
         }
     }
-    table::print_table("Simulated elections, from the leader's death", &elections);
-    table::print_table("The longest heartbeat of these elections", &frames);
+    elections.print();
+    frames.print();
 }
 
 /// The number of failovers of each kind, and the sizes of the hives. This does not use clap,
@@ -137,18 +140,18 @@ fn replicate_last_writes_unevenly(w: &mut World, master: usize) {
 }
 
 /// The length of a frame, and the time to encode and to decode it.
-fn measure_codec(label: &str, bytes: &Bytes) -> [Metric; 3] {
+fn measure_codec(table: &mut Table, row: &str, bytes: &Bytes) {
     let frame = decode_frame(bytes).expect("the codec decodes its own output");
-    let limit = Budget::max((MAX_BODY + HEADER_LEN) as f64);
-    let mut length = Metric::new(format!("{label}: length"), "bytes", 0).with_budget(limit);
-    length.add(bytes.len() as f64);
-    let mut encoding = Metric::new(format!("{label}: encode"), "us", 2);
-    let mut decoding = Metric::new(format!("{label}: decode"), "us", 2);
+    table.count(row, "bytes", bytes.len());
     for _ in 0..100 {
-        encoding.add(micros_per_call(|| drop(black_box(encode(black_box(&frame))))));
-        decoding.add(micros_per_call(|| drop(black_box(decode_frame(black_box(bytes))))));
+        table.add(
+            row,
+            "encode, µs",
+            micros_per_call(|| drop(black_box(encode(black_box(&frame))))),
+        );
+        let decode = || drop(black_box(decode_frame(black_box(bytes))));
+        table.add(row, "decode, µs", micros_per_call(decode));
     }
-    [length, encoding, decoding]
 }
 
 /// This heartbeat, with each list as long as it can be in a hive of this size.

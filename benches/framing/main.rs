@@ -1,5 +1,6 @@
-//! What it costs to find the ends of requests and replies, and to track a session's state, in
-//! nanoseconds each. See `benches/README.md`.
+//! What it costs to find the ends of requests and replies (`src/resp`), and to track a session's
+//! state too (`src/proxy/protocol`), in nanoseconds each. The data is in the CPU cache. On a busy
+//! machine only the fastest rounds count: the median includes the effect of other processes.
 
 use std::cell::RefCell;
 use std::hint::black_box;

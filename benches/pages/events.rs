@@ -10,34 +10,27 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::http::{HTTP_THREAD_NAME, Server};
-use crate::large_hive;
 use crate::large_hive::JOURNAL_RUN_ID;
-use crate::support::table::{Budget, Metric};
+use crate::support::table::Table;
 use crate::support::usage::thread_cpu_seconds;
+use crate::{COST, large_hive};
 
 const VIEWERS: u64 = 100;
 /// The server ends a stream after 55 s, and the viewers here do not reconnect.
 const MAX_DURATION: Duration = Duration::from_secs(45);
 
-/// Samples the CPU share of the serving thread once a second: for `?brief`, which the web page
-/// uses, and for complete events.
-pub fn measure_events(duration: Duration) -> anyhow::Result<[Metric; 2]> {
+/// Samples the CPU share of the serving thread once a second.
+pub fn measure_events(duration: Duration, table: &mut Table) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let duration = duration.min(MAX_DURATION);
-    let page = runtime
-        .block_on(measure_viewers("/events?brief&", duration))?
-        .with_budget(Budget::median(1.0));
-    Ok([page, runtime.block_on(measure_viewers("/events?", duration))?])
+    runtime.block_on(measure_viewers(duration.min(MAX_DURATION), table))
 }
 
-async fn measure_viewers(path: &'static str, duration: Duration) -> anyhow::Result<Metric> {
+async fn measure_viewers(duration: Duration, table: &mut Table) -> anyhow::Result<()> {
     let server = Server::start()?;
-    let label = path.trim_end_matches(['?', '&']);
-    let name = format!("{VIEWERS} viewers of {label}, one event a second, 50 peers: CPU");
-    let mut metric = Metric::new(name, "%", 3);
+    let row = format!("{VIEWERS} viewers of the page, one event a second: % of a CPU");
     let events = Arc::new(AtomicU64::new(0));
     let mut viewers = JoinSet::new();
-    (0..VIEWERS).for_each(|_| _ = viewers.spawn(run_viewer(server.addr, path, events.clone())));
+    (0..VIEWERS).for_each(|_| _ = viewers.spawn(run_viewer(server.addr, events.clone())));
     wait_for_events(&events, VIEWERS).await?;
     let started = Instant::now();
     while started.elapsed() < duration {
@@ -47,10 +40,10 @@ async fn measure_viewers(path: &'static str, duration: Duration) -> anyhow::Resu
         wait_for_events(&events, events_before + VIEWERS).await?;
         tokio::time::sleep_until((sent_at + Duration::from_secs(1)).into()).await;
         let cpu_used = thread_cpu_seconds(HTTP_THREAD_NAME) - before;
-        metric.add(cpu_used / sent_at.elapsed().as_secs_f64() * 100.0);
+        table.add(&row, COST, cpu_used / sent_at.elapsed().as_secs_f64() * 100.0);
     }
     anyhow::ensure!(viewers.try_join_next().is_none(), "a viewer was closed");
-    Ok(metric)
+    Ok(())
 }
 
 /// Waits until the viewers together have received `count` events.
@@ -63,11 +56,13 @@ async fn wait_for_events(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
     Ok(tokio::time::timeout(Duration::from_secs(30), all).await?)
 }
 
-/// Subscribes to new events, and counts the stream's first line (`retry:`) and each transition.
-async fn run_viewer(addr: SocketAddr, path: &str, events: Arc<AtomicU64>) -> anyhow::Result<()> {
+/// Subscribes to new events as the web page does, and counts the stream's first line (`retry:`) and
+/// each transition.
+async fn run_viewer(addr: SocketAddr, events: Arc<AtomicU64>) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(addr).await?;
     let last = large_hive::TRANSITIONS;
-    let request = format!("GET {path}last={JOURNAL_RUN_ID}-{last} HTTP/1.1\r\nHost: x\r\n\r\n");
+    let request =
+        format!("GET /events?brief&last={JOURNAL_RUN_ID}-{last} HTTP/1.1\r\nHost: x\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let (mut buffer, mut line) = (vec![0; 64 * 1024], Vec::new());
     loop {

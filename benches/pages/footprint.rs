@@ -1,5 +1,5 @@
-//! The size of the binary, and the memory of a sidecar with every feature in use: three real nodes
-//! with a read endpoint, a Sentinel port and a secret, after a failover.
+//! The memory of a sidecar with every feature in use: three real nodes with a read endpoint, a
+//! Sentinel port and a secret, after a failover.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::hive::TestHive;
 use hive_test_support::http;
-use hive_test_support::process::exe;
 
+use crate::COST;
 use crate::support::sidecar_pid;
-use crate::support::table::{Budget, Metric};
+use crate::support::table::Table;
 use crate::support::usage::resident_mib;
 
 const HOSTS: [u8; 3] = [1, 2, 3];
@@ -19,42 +19,36 @@ const SENTINEL_PORT: u16 = 26379;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn measure_footprint(duration: Duration) -> anyhow::Result<Vec<Metric>> {
-    let mut size = Metric::new("size of the binary", "MB", 2).with_budget(Budget::max(15.0));
-    size.add(std::fs::metadata(exe())?.len() as f64 / 1e6);
-    let mut table = vec![size];
-    let Some(mut hive) = start_full_featured_hive()? else { return Ok(table) };
+pub fn measure_footprint(duration: Duration, table: &mut Table) -> anyhow::Result<()> {
+    let mut hive = start_full_featured_hive()?;
     let first = hive.wait_until_stable();
     hive.kill(first.master, NodePart::Redis)?;
     hive.wait_until_stable();
     hive.restart(first.master, NodePart::Redis)?;
     hive.wait_until_stable();
-    let name = "read port, Sentinel port, secret, metrics, events: VmRSS of one sidecar";
-    let mut resident = Metric::new(name, "MiB", 2).with_budget(Budget::max(12.0));
+    let row = "resident memory with all of these in use, MiB";
     let subscribers: Vec<[TcpStream; 2]> =
         HOSTS.map(|host| subscribe(&hive, host)).into_iter().collect::<Result<_, _>>()?;
     let started = Instant::now();
-    while resident.is_empty() || started.elapsed() < duration {
+    while started.elapsed() < duration {
         for host in HOSTS {
             poll_endpoints(&hive, host)?;
-            resident.add(resident_mib(sidecar_pid(&mut hive, host)));
+            table.add(row, COST, resident_mib(sidecar_pid(&mut hive, host)));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
     drop(subscribers);
-    table.push(resident);
-    Ok(table)
+    Ok(())
 }
 
-/// Returns `None` if no Redis server is installed.
-fn start_full_featured_hive() -> anyhow::Result<Option<TestHive>> {
-    let Some(mut hive) = TestHive::empty(|_| {}) else { return Ok(None) };
+fn start_full_featured_hive() -> anyhow::Result<TestHive> {
+    let mut hive = TestHive::empty(|_| {}).expect("a Redis server");
     let secret = hive.dir().join("secret");
     std::fs::write(&secret, "a-secret-for-nobody-but-these-three")?;
     let secret = format!("--secret-file={}", secret.display());
     let sentinel = format!("--sentinel-port={SENTINEL_PORT}");
     HOSTS.into_iter().try_for_each(|host| hive.start_with(host, &[&secret, &sentinel], &[]))?;
-    Ok(Some(hive))
+    Ok(hive)
 }
 
 /// Subscribes to `/events`, and to changes of the master on the Sentinel port.

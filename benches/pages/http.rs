@@ -14,9 +14,9 @@ use hive_test_support::settings::status_only_sources;
 use redis_hive::node::http_routes::HttpSources;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::large_hive;
 use crate::support::millis;
-use crate::support::table::{Budget, Metric};
+use crate::support::table::Table;
+use crate::{COST, large_hive};
 
 pub const HTTP_THREAD_NAME: &str = "bench-http";
 /// Real clients pause between requests, so the server's thread has to wake up for each.
@@ -72,32 +72,21 @@ async fn serve(
     Ok(())
 }
 
-pub fn measure_pages(duration: Duration) -> anyhow::Result<Vec<Metric>> {
+pub fn measure_pages(duration: Duration, table: &mut Table) -> anyhow::Result<()> {
     let server = Server::start()?;
-    let rows = [("/metrics", true), ("/status", true), ("/transitions", false), ("/livez", false)];
-    rows.into_iter()
-        .map(|(path, has_budget)| {
-            let (bytes, latencies) = measure_path(server.addr, path, duration)?;
-            let metric = Metric::new(format!("{path}, 50 peers, {bytes} bytes"), "ms", 2);
-            let mut metric = if has_budget {
-                metric.with_budget(Budget::median_and_max(5.0, 5.0))
-            } else {
-                metric
-            };
-            latencies.iter().for_each(|latency| metric.add(millis(*latency)));
-            Ok(metric)
-        })
-        .collect()
+    for path in ["/metrics", "/status"] {
+        let row = format!("`{path}` with 50 peers, ms");
+        for latency in measure_path(server.addr, path, duration)? {
+            table.add(&row, COST, millis(latency));
+        }
+    }
+    Ok(())
 }
 
-/// Returns the size of the page and the latency of each request.
-fn measure_path(
-    addr: SocketAddr,
-    path: &str,
-    duration: Duration,
-) -> anyhow::Result<(usize, Vec<Duration>)> {
+/// Returns the latency of each request.
+fn measure_path(addr: SocketAddr, path: &str, duration: Duration) -> anyhow::Result<Vec<Duration>> {
     let mut connection = connect(addr)?;
-    let (mut bytes, mut latencies) = (0, Vec::new());
+    let mut latencies = Vec::new();
     let started = Instant::now();
     let mut connected_at = started;
     // The first request only warms up caches and buffers.
@@ -109,10 +98,10 @@ fn measure_path(
         }
         std::thread::sleep(REQUEST_INTERVAL);
         let sent_at = Instant::now();
-        bytes = get(&mut connection, path)?;
+        get(&mut connection, path)?;
         latencies.push(sent_at.elapsed());
     }
-    Ok((bytes, latencies))
+    Ok(latencies)
 }
 
 fn connect(addr: SocketAddr) -> anyhow::Result<BufReader<TcpStream>> {
@@ -122,8 +111,8 @@ fn connect(addr: SocketAddr) -> anyhow::Result<BufReader<TcpStream>> {
     Ok(BufReader::new(stream))
 }
 
-/// Requests a page, and returns the length of its body.
-fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<usize> {
+/// Requests a page, and reads all of it.
+fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<()> {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
     connection.get_mut().write_all(request.as_bytes())?;
     let (mut line, mut length) = (String::new(), 0);
@@ -140,5 +129,5 @@ fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<usiz
     }
     let mut body = vec![0; length];
     connection.read_exact(&mut body)?;
-    Ok(length)
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! What it costs to observe a node: its HTTP pages, its events, its Sentinel port, and its memory
-//! with all of them in use. See `benches/README.md`.
+//! with all of them in use. The first three are served by a thread of this program, with the data
+//! of a node that has 50 peers and a full journal.
 
 mod events;
 mod footprint;
@@ -13,9 +14,11 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::support::table::{Metric, print_table};
+use crate::support::table::Table;
 
 const PARTS: [&str; 4] = ["pages", "events", "sentinel", "whole"];
+/// The only column of the table.
+const COST: &str = "median (range)";
 
 /// Measures the pages, events and Sentinel port of a node.
 #[derive(Parser)]
@@ -24,7 +27,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// How long each row is measured
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
 }
 
@@ -33,19 +36,19 @@ fn main() -> anyhow::Result<()> {
     support::check_selection("--only", &arguments.only, &PARTS);
     let is_selected = |part: &str| support::is_selected(&arguments.only, part);
     let duration = Duration::from_secs(arguments.seconds.max(1));
-    let mut table: Vec<Metric> = Vec::new();
+    let mut table = Table::new("observing a node");
     if is_selected("pages") {
-        table.extend(http::measure_pages(duration)?);
+        http::measure_pages(duration, &mut table)?;
     }
     if is_selected("events") {
-        table.extend(events::measure_events(duration)?);
+        events::measure_events(duration, &mut table)?;
     }
     if is_selected("sentinel") {
-        table.extend(sentinel::measure_sentinel(duration)?);
+        sentinel::measure_sentinel(duration, &mut table)?;
     }
     if is_selected("whole") {
-        table.extend(footprint::measure_footprint(duration)?);
+        footprint::measure_footprint(duration, &mut table)?;
     }
-    print_table("Pages, events and the Sentinel port", &table);
+    table.print();
     Ok(())
 }

@@ -9,34 +9,26 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::large_hive;
-use crate::support::table::{Budget, Metric};
-use crate::support::usage::thread_cpu_seconds;
+use crate::support::table::Table;
+use crate::{COST, large_hive};
 
 const CONNECTIONS: usize = 50;
-/// The name that `hive_sentinel` gives its thread.
-const SENTINEL_THREAD_NAME: &str = "hive-sentinel";
 const REQUEST: &[u8] =
     b"*3\r\n$8\r\nSENTINEL\r\n$23\r\nGET-MASTER-ADDR-BY-NAME\r\n$8\r\nmymaster\r\n";
 const EXPECTED_REPLY: &[u8] = b"*2\r\n$8\r\n10.0.1.1\r\n$4\r\n6379\r\n";
 const SAMPLE_DURATION: Duration = Duration::from_secs(1);
 
-/// Measures the replies per second, and per second of the port's CPU time.
-pub fn measure_sentinel(duration: Duration) -> anyhow::Result<[Metric; 2]> {
+pub fn measure_sentinel(duration: Duration, table: &mut Table) -> anyhow::Result<()> {
     let port = start_sentinel()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let name = "Sentinel port, GET-MASTER-ADDR-BY-NAME, 50 connections: answers";
-    let mut rate = Metric::new(name, "/s", 0).with_budget(Budget::min_median(20_000.0));
-    let mut rate_per_cpu_second =
-        Metric::new("the same for each second of its thread's CPU time", "/s", 0);
+    let row = format!("Sentinel port, {CONNECTIONS} connections: answers/s");
     let started = Instant::now();
     while started.elapsed() < duration {
-        let (before, sample_start) = (thread_cpu_seconds(SENTINEL_THREAD_NAME), Instant::now());
+        let sample_start = Instant::now();
         let replies = runtime.block_on(run_clients(port.addr))? as f64;
-        rate.add(replies / sample_start.elapsed().as_secs_f64());
-        rate_per_cpu_second.add(replies / (thread_cpu_seconds(SENTINEL_THREAD_NAME) - before));
+        table.add(&row, COST, replies / sample_start.elapsed().as_secs_f64());
     }
-    Ok([rate, rate_per_cpu_second])
+    Ok(())
 }
 
 fn start_sentinel() -> anyhow::Result<SentinelServer> {

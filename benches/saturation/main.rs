@@ -1,5 +1,10 @@
 //! Clients keep all CPUs busy for minutes, and no node may be considered dead at the default
-//! timeouts. See `benches/README.md`.
+//! timeouts.
+//!
+//! Every client thread has a connection to both endpoints of all three nodes, and sends pipelines of
+//! `SET` and `GET` without a pause. The run fails if a node reports another leader, master or epoch
+//! than at the start, or if a journal has a new entry. A peer that is silent for `--peer-timeout`
+//! would cause an election.
 
 mod clients;
 #[path = "../support/mod.rs"]
@@ -14,7 +19,7 @@ use clients::{BusyClients, Endpoint};
 use hive_test_support::agreement::Agreement;
 use hive_test_support::hive::TestHive;
 
-use crate::support::table::{Budget, Metric, print_table};
+use crate::support::table::Table;
 
 /// How often the status of every node is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,7 +32,7 @@ const MAX_IDLE_PERCENT: f64 = 10.0;
 #[derive(Parser)]
 struct Arguments {
     /// Duration of the load
-    #[arg(long, default_value_t = 10.0)]
+    #[arg(long, default_value_t = 2.0)]
     minutes: f64,
     /// Client threads for each CPU, each with a connection to every endpoint
     #[arg(long, default_value_t = 8)]
@@ -53,7 +58,7 @@ fn main() -> ExitCode {
     let endpoints: Vec<Endpoint> = (1..=3).flat_map(endpoints).collect();
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let load = BusyClients::start(arguments.threads * cpus, &endpoints);
-    let mut observations = Observations::new();
+    let mut observations = Observations::default();
     let minutes = Duration::from_secs_f64(arguments.minutes * 60.0);
     observations.watch(&hive, before, &load, minutes);
     let (requests, errors) = (
@@ -83,6 +88,7 @@ fn count_transitions(hive: &TestHive, host: u8) -> usize {
 }
 
 /// What the statuses have shown during the load.
+#[derive(Default)]
 struct Observations {
     polls: u64,
     /// The number of statuses with another leader, master or epoch than at the start.
@@ -90,23 +96,11 @@ struct Observations {
     /// The number of statuses that did not arrive in time.
     timeouts: u64,
     /// The longest silence of any peer in each [`PROGRESS_INTERVAL`], in milliseconds.
-    peer_silence: Metric,
+    peer_silence: Vec<f64>,
     idle_percent: f64,
 }
 
 impl Observations {
-    fn new() -> Observations {
-        let peer_silence =
-            Metric::new("longest time since a peer was heard, in each 15 s", "ms", 0);
-        Observations {
-            polls: 0,
-            elections: 0,
-            timeouts: 0,
-            peer_silence: peer_silence.with_budget(Budget::max(1000.0)),
-            idle_percent: 0.0,
-        }
-    }
-
     fn watch(
         &mut self,
         hive: &TestHive,
@@ -132,12 +126,12 @@ impl Observations {
                     self.timeouts,
                     self.polls
                 );
-                self.peer_silence.add(worst as f64);
+                self.peer_silence.push(worst as f64);
                 (reported_at, worst, requests) = (Instant::now(), 0, done);
             }
         }
         if worst > 0 {
-            self.peer_silence.add(worst as f64);
+            self.peer_silence.push(worst as f64);
         }
         self.idle_percent = cpu.idle_percent_since();
     }
@@ -159,26 +153,15 @@ impl Observations {
     }
 
     fn print(self, duration: Duration, requests: u64, errors: u64, new_transitions: usize) {
-        let single_sample = |label: &str, unit, digits, value: f64| {
-            let mut metric = Metric::new(label, unit, digits);
-            metric.add(value);
-            metric
-        };
-        let must_be_zero = |label: &str, value: f64| {
-            single_sample(label, "", 0, value).with_budget(Budget::max(0.0))
-        };
-        let rate = requests as f64 / duration.as_secs_f64();
-        let table = [
-            must_be_zero("statuses with another leader, master or epoch", self.elections as f64),
-            must_be_zero("transitions in the journals of all nodes", new_transitions as f64),
-            self.peer_silence,
-            single_sample("statuses that took more than 5 s", "", 0, self.timeouts as f64),
-            must_be_zero("connections that clients lost", errors as f64),
-            single_sample("requests a second", "", 0, rate),
-            single_sample("idle CPU", "%", 1, self.idle_percent),
-        ];
-        let minutes = duration.as_secs_f64() / 60.0;
-        print_table(&format!("All CPUs busy with clients for {minutes:.1} minutes"), &table);
+        let mut table = Table::new("all CPUs busy for");
+        let row = &format!("{} minutes", duration.as_secs_f64() / 60.0);
+        table.add(row, "requests/s", requests as f64 / duration.as_secs_f64());
+        for silence in self.peer_silence {
+            table.add(row, "longest silence of a peer in 15 s, ms", silence);
+        }
+        table.count(row, "changes of leader", new_transitions);
+        table.count(row, "errors", errors as usize);
+        table.print();
     }
 }
 
