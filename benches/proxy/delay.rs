@@ -1,5 +1,8 @@
 //! Confirmed writes between nodes that are 0.5 ms apart. Each node has a network namespace, and
 //! `delay.py` delays the packets between them. The clients reach every node without a delay.
+//!
+//! The difference between SET and GET is the cost of the confirmation. The difference between the
+//! GETs at the two nodes is the real round trip, including the time in that script.
 
 use std::io;
 use std::path::Path;

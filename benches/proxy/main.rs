@@ -1,13 +1,29 @@
-//! The proxy of redis-hive compared with HAProxy, nginx, twemproxy and Redis without a proxy, under
-//! the same loads. `benches/proxy/run` starts it; see `benches/README.md`.
+//! The proxy of redis-hive compared with HAProxy, nginx, Envoy, twemproxy and Redis without a proxy,
+//! under the same loads. On the command line, a scenario is called a row, and a system a peer.
 //!
-//! On the command line, a scenario is called a row, and a system a peer.
+//! All proxies forward to the Redis of a hive of one node; `direct` is that Redis. Each further
+//! hive, such as `hive-shared` and those of `--also`, has its own Redis. In each round every system
+//! is measured once for every row, in a different order each time. A ratio is the median of the
+//! ratios within a round, because the speed of a virtual machine changes between rounds.
+//!
+//! The load comes from one thread (`support/load.rs`) that checks the replies: if a proxy loses,
+//! repeats or swaps bytes, the run prints `FAILED` and exits with 1. Small values have 32 bytes.
+//! CPU is the scheduler's time for all threads of a proxy. Memory is `Rss` of `smaps_rollup`.
+//!
+//! The tables of `benches/README.md` go to standard output, all results to standard error, and the
+//! samples to `--out`. To compare two builds or flags:
+//!
+//! ```sh
+//! benches/run proxy 8 --rows many,bulk --peers direct,hive --also before=/tmp/redis-hive
+//! benches/run proxy 5 --rows bulk --also copy=,--splice=off
+//! ```
 
 mod bare;
 mod bare_durable;
 mod competitors;
 mod delay;
 mod durable;
+mod page;
 mod report;
 mod scenarios;
 #[path = "../support/mod.rs"]
@@ -26,9 +42,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use scenarios::{LEASE_SCENARIO, RunParams, SCENARIOS, Scenario};
 use systems::{BARE, DIRECT, HIVE, LEASED, SHARED, Setup, System};
 
-/// The values of `--span`, `--rounds` and `--idle` for `--quick`.
-const QUICK_PRESET: (u64, usize, usize) = (200, 2, 2000);
-
 /// The systems that need no installed program.
 const BUILTIN_SYSTEMS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
 
@@ -36,7 +49,7 @@ const BUILTIN_SYSTEMS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
 #[derive(Parser)]
 struct Arguments {
     /// How often each row is measured at each system
-    #[arg(long, default_value_t = 8)]
+    #[arg(long, default_value_t = 9)]
     rounds: usize,
     /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread,
     /// calls, instructions, lease, durable, delay
@@ -54,9 +67,6 @@ struct Arguments {
     /// Idle connections
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Only show that the bench works: 2 rounds, short loads, few idle connections
-    #[arg(long)]
-    quick: bool,
     /// One more argument for every sidecar, for example --hive-arg=--splice=off
     #[arg(long, allow_hyphen_values = true)]
     hive_arg: Vec<String>,
@@ -70,10 +80,7 @@ struct Arguments {
 
 impl Arguments {
     fn parse_and_validate() -> Result<Arguments, String> {
-        let mut arguments: Arguments = support::parse_arguments("proxy");
-        if arguments.quick {
-            (arguments.span, arguments.rounds, arguments.idle) = QUICK_PRESET;
-        }
+        let arguments: Arguments = support::parse_arguments("proxy");
         let scenarios: Vec<&str> = SCENARIOS
             .iter()
             .map(|scenario| scenario.name)
@@ -142,12 +149,13 @@ fn main() {
         if arguments.is_selected(delay::DELAY_SCENARIO) {
             reports.push(delay::measure(&setup, rounds, duration));
         }
-        for report in reports {
-            match report {
-                Ok(report) => println!("{}\n{}", report.text(), report.markdown()),
-                Err(error) => failures.push(error.to_string()),
-            }
-        }
+        let keep = |report: io::Result<Report>| {
+            report.map_err(|error| failures.push(error.to_string())).ok()
+        };
+        let reports: Vec<Report> = reports.into_iter().filter_map(keep).collect();
+        reports.iter().for_each(|report| eprintln!("{}", report.text()));
+        println!("- threads of each proxy: {threads}");
+        page::print_tables(&reports);
     }
     failures.iter().for_each(|failure| println!("FAILED: {failure}"));
     std::process::exit(i32::from(!failures.is_empty()));

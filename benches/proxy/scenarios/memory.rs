@@ -14,6 +14,7 @@ use crate::support::load::LoadGenerator;
 use crate::support::{exchange, usage};
 use crate::systems::System;
 
+pub const IDLE_LOAD: &str = "50 connections beside idle ones, GET";
 /// Idle connections are opened in batches, so that they do not overflow the listen queue.
 const CONNECT_BATCH: usize = 50;
 /// Memory counts as stable when it has not changed for this long.
@@ -40,13 +41,10 @@ pub fn idle_connections(params: &RunParams, system: &mut System) -> io::Result<V
     let exchange = Exchange::get(SMALL_VALUE_BYTES);
     let mut run = run_steady_load(params, system, MANY_CLIENTS, &exchange)?;
     let requests = run.result.exchanges as f64;
-    let results = LoadResults::new(format!(
-        "50 connections beside {} idle ones, GET",
-        params.idle_connections
-    ))
-    .add(&REQUESTS, requests / run.result.seconds)
-    .add_latency(&mut run.result)
-    .add_cpu(&run, &CPU_REQUESTS, requests / 1e6);
+    let results = LoadResults::new(IDLE_LOAD)
+        .add(&REQUESTS, requests / run.result.seconds)
+        .add_latency(&mut run.result)
+        .add_cpu(&run, &CPU_REQUESTS, requests / 1e6);
     // All idle connections must still work.
     idle.iter_mut().try_for_each(|batch| batch.run_times(&Exchange::ping(), 0).map(drop))?;
     drop(idle);

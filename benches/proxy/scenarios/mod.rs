@@ -10,6 +10,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use memory::IDLE_LOAD;
 pub use profiling::syscalls_per_request;
 
 use crate::competitors::TWEMPROXY;
@@ -22,7 +23,7 @@ use crate::systems::{BARE, HIVE, LEASED, System};
 pub struct Scenario {
     /// The name for `--rows`.
     pub name: &'static str,
-    /// Scenarios whose results do not vary run only in the first rounds.
+    /// Scenarios whose results hardly vary run only in the first rounds.
     pub max_rounds: usize,
     /// Whether the scenario can measure this system.
     pub applies_to: fn(&System) -> bool,
@@ -52,7 +53,7 @@ pub const SCENARIOS: [Scenario; 13] = [
     },
     scenario("fair", fairness::fairness),
     scenario("beside", fairness::noisy_neighbor),
-    scenario("idle", memory::idle_connections),
+    Scenario { max_rounds: 3, ..scenario("idle", memory::idle_connections) },
     Scenario {
         applies_to: |system| is_full_featured(system) && system.is_proxy(),
         ..scenario("unread", memory::unread_reply)

@@ -1,5 +1,10 @@
 //! System calls per request, counted by strace, and instructions per request, counted by callgrind.
 //! Other load on the machine hardly changes these numbers.
+//!
+//! With many clients, a shared request needs two system calls: one receives it, and one sends its
+//! reply. Redis needs the same two for a direct client, and they are most of its CPU time. So
+//! sharing moves this work from Redis to the sidecar, and adds one hop. More throughput needs fewer
+//! system calls, for example with `io_uring`, which container runtimes block by default.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
