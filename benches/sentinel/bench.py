@@ -1,4 +1,14 @@
-"""Compares redis-hive with Redis Sentinel under the same faults. See `benches/README.md`."""
+"""Compares redis-hive with Redis Sentinel under the same faults.
+
+Every round has three new, healthy nodes with 20,000 keys, each in a network namespace. Faults and systems alternate.
+Both have their defaults, except for Sentinel's `down-after-milliseconds 1000`, which is a sidecar's default too, and a
+short `--drain-timeout`. Redis has no disk. `systems.py` starts and stops the nodes as their usual deployments do.
+
+Six threads of `writer.py` write with redis-py: through the proxies, or with its Sentinel client. In a partition, two
+more run on the cut-off node. The write outage is the longest time between two acknowledgements of the slowest thread.
+Lost writes are acknowledged keys that the master lacks in the end. The data set is wiped if more than half of the
+20,000 keys are missing.
+"""
 
 import argparse
 import json
@@ -157,11 +167,11 @@ def rolling_quick(system, network, master):
 
 
 FAULTS = {
-    "node-kill": ("node killed (both SIGKILL)", node_kill),
+    "node-kill": ("node killed", node_kill),
     "redis-kill": ("Redis killed", redis_kill),
     "partition": ("silent partition of the master", partition),
-    "rolling": ("rolling restart by SIGTERM, each back empty after 3 s", rolling),
-    "rolling-quick": ("the same, each back at once", rolling_quick),
+    "rolling": ("rolling restart, each node back empty after 3 s", rolling),
+    "rolling-quick": ("rolling restart, each node back empty at once", rolling_quick),
     "restart-empty": ("Redis killed, back empty at once", restart_empty),
 }
 
@@ -232,14 +242,13 @@ def collect_metrics(running, fault_at, master):
 def format_spread(samples):
     if not samples:
         return "-"
-    low, high = min(samples), max(samples)
-    return f"{statistics.median(samples):.0f} ({low:.0f}-{high:.0f})"
+    median, low, high = (f"{of(samples):,.0f}" for of in (statistics.median, min, max))
+    return median if low == high else f"{median} ({low}-{high})"
 
 
 def print_table(results, faults, systems):
-    print("\n### Side by side: median (min-max)\n")
-    print("| fault | system | rounds | write outage, ms | errors | acknowledged | of these lost | data set wiped |")
-    print("|---|---|---:|---:|---:|---:|---:|---:|")
+    print("\n| fault | system | write outage, ms | errors | writes lost | data set wiped |")
+    print("|---|---|---:|---:|---:|---:|")
     for fault in faults:
         parts = [("", FAULTS[fault][0])]
         if fault == "partition":
@@ -253,8 +262,8 @@ def print_table(results, faults, systems):
 
                 wiped = sum(metrics["wiped"] for metrics in rounds)
                 print(
-                    f"| {description} | {SYSTEMS[system].name} | {len(rounds)} | {of('outage')} | "
-                    f"{of('errors')} | {of('acked')} | {of('lost')} | {wiped} of {len(rounds)} |"
+                    f"| {description} | {SYSTEMS[system].name} | {of('outage')} | "
+                    f"{of('errors')} | {of('lost')} | {wiped} of {len(rounds)} |"
                 )
     print()
 
@@ -271,8 +280,9 @@ def names(known):
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="benches/sentinel/run", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=10, help="rounds of each fault (10)")
+    parser = argparse.ArgumentParser(prog="benches/sentinel/run", description=__doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)  # fmt: skip
+    parser.add_argument("--rounds", type=int, default=5, help="rounds of each fault (5)")
     parser.add_argument("--only", type=names(FAULTS), default=list(FAULTS), help=", ".join(FAULTS))
     parser.add_argument("--systems", type=names(SYSTEMS), default=["hive", "sentinel"],
                         help=", ".join(SYSTEMS))  # fmt: skip
@@ -305,7 +315,7 @@ def main():
     if problems:
         print("Rounds with trouble:\n")
         print("\n".join(problems))
-        print()
+        sys.exit(1)
 
 
 if __name__ == "__main__":

@@ -137,7 +137,8 @@ class Hive(System):
     def start_companion(self, node):
         command = [
             os.environ["HIVE_BIN"], "run", "--service", SERVICE, "--dns-server", f"{BENCH_ADDRESS}:53",
-            "--advertise", address(node), "--log-format", "text", *self.sidecar_args,
+            # The default of 15 s would only prolong a rolling restart.
+            "--drain-timeout", "1s", "--advertise", address(node), "--log-format", "text", *self.sidecar_args,
         ]  # fmt: skip
         self.companions[node] = Process(node, command, self.round_dir.log(f"hive{node}"))
 
