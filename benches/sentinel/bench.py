@@ -29,7 +29,7 @@ HERE = pathlib.Path(__file__).parent
 BASE_KEYS = 20_000
 WRITERS = 6
 CUT_OFF_WRITERS = 2
-WARM_UP_SECONDS = 1.5
+WARM_UP_SECONDS = 0.5
 MIN_ROUND_SECONDS = 4.0
 PARTITION_SECONDS = 6.0
 POD_START_SECONDS = 3.0
@@ -56,6 +56,7 @@ class Writers:
         starts = [NODES.index(node)] * CUT_OFF_WRITERS if node else indexes
         params = {"prefix": prefix, "starts": starts, **system.writer_params()}
         self.prefix = prefix
+        self.threads = len(starts)
         self.log = system.round_dir.log(f"{prefix}-writer")
         self.history_file = system.round_dir.path / f"{prefix}.json"
         in_namespace = ["ip", "netns", "exec", f"n{node}"] if node else []
@@ -66,6 +67,9 @@ class Writers:
             )  # fmt: skip
         self.child.stdin.write(json.dumps(params).encode() + b"\n")
         self.child.stdin.flush()
+
+    def all_write(self) -> bool:
+        return self.log.read_text().count("first write") == self.threads
 
     def stop(self):
         """Ends the measurement now, and collects the history of each thread."""
@@ -85,8 +89,7 @@ class Writers:
         """The longest gap between two acknowledgements of any thread that ended after `fault`."""
         worst = 0.0
         for history in self.histories:
-            times = [at for at, _ in history["acked"] if at <= self.ended]
-            times = [times[0] if times else fault, *times, self.ended]
+            times = [*(at for at, _ in history["acked"] if at <= self.ended), self.ended]
             gaps = (end - start for start, end in zip(times, times[1:]) if end > fault)
             worst = max(worst, *gaps)
         return worst
@@ -190,6 +193,8 @@ def run_round(kind, fault, network, save_to):
         running.append(Writers(system, "far"))
         if fault == "partition":
             running.append(Writers(system, "near", master))
+        # A thread without a write before the fault would have no gap around it.
+        wait_until("all threads write", lambda: all(writers.all_write() for writers in running))
         time.sleep(WARM_UP_SECONDS)
         fault_at = time.monotonic()
         try:

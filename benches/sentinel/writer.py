@@ -1,8 +1,9 @@
 """Client threads that keep writing new keys with redis-py.
 
 The program reads one line of JSON: the `prefix` of the keys, `starts` with the index of each
-thread's first server, and either `proxies` or `sentinels`. It writes until its input ends. Then it
-prints each thread's acknowledgements and errors, with their times.
+thread's first server, and either `proxies` or `sentinels`. Each thread logs its first write, and
+writes until the input ends. Then the program prints each thread's acknowledgements and errors, with
+their times.
 """
 
 import json
@@ -71,6 +72,8 @@ def write(client, prefix, number, stop, acked, errors):
         try:
             client.set(f"{prefix}:{number}:{count}", count)
             acked.append((time.monotonic(), count))
+            if len(acked) == 1:
+                print("first write", file=sys.stderr, flush=True)
             time.sleep(WRITE_INTERVAL)
         except (redis.RedisError, OSError) as error:
             errors.append((time.monotonic(), f"{type(error).__name__}: {error}"))
