@@ -443,7 +443,7 @@ impl RedisConnection {
     }
 
     /// Completes when the connection has ended.
-    pub(crate) async fn wait_closed(&self) {
+    pub async fn wait_closed(&self) {
         self.closed.cancelled().await;
     }
 
