@@ -4,7 +4,7 @@
 //! The first worker accepts the clients of all workers, besides running its own sessions. So a
 //! client that is assigned to this worker wakes no other thread. With a listener for each worker
 //! (`SO_REUSEPORT`), long-lived connections would spread unevenly, and closing a listener would
-//! drop the connections in its queue. benches/README.md has the measurements.
+//! drop the connections in its queue.
 
 use std::io;
 use std::rc::Rc;
