@@ -1,5 +1,34 @@
 //! What it costs that a reply waits for a replica: hives with and without `--sync-replicas`,
 //! compared with clients that send `WAIT` themselves, and with the least that markers can cost.
+//!
+//! `benches/run proxy 7 --threads 2 --span 200 --rows durable,calls --peers hive`
+//!
+//! Clients write small values over 1, 50 and 500 connections, and over 50 connections with 16
+//! requests at a time. Reads are measured separately. All hives have three nodes, `--quorum 2` and
+//! `--members`. `--also` adds a hive with `--sync-replicas 1`.
+//!
+//! | column | the clients connect to | a reply means |
+//! |---|---|---|
+//! | `min-replicas 1` | the master's Redis with `min-replicas-to-write 1`, as is usual with Sentinel | the master has the write; a replica was connected a moment ago |
+//! | `WAIT 1` | the same Redis; each client sends `WAIT 1 0` behind its write or pipeline | a replica has the write |
+//! | `K=0` | the sidecar beside this Redis | as `min-replicas 1` |
+//! | `bare` | a relay beside this Redis that does the least that markers allow (`bare_durable.rs`) | a replica has the write |
+//! | `K=1` | the sidecar of the master in a hive with `--sync-replicas 1` | a replica has the write, and no election forgets it |
+//! | `K=1, shared`, `K=1, reads` | the same with `--pool-mode shared`, or with `--sync-reads` | the same |
+//! | `..., replica's node` | the sidecar beside a replica, which forwards to the master | the same |
+//!
+//! Ratios compare each column with `WAIT 1` in the same round. CPU time is shown for the master's
+//! Redis, for one replica's Redis, and for all three sidecars together. `bare` has no election, so
+//! its distance from `K=1, shared` is what the sidecars could gain at most.
+//!
+//! With the row `calls`, strace counts the system calls of all three sidecars for a write of one
+//! client.
+//!
+//! On two cores the limit is CPU time in the kernel, which the clients, three servers and three
+//! sidecars share. With a connection for each client even `K=0` stays below `WAIT 1`, because each
+//! request crosses two more sockets. A marker also wakes every server and every sidecar. Fewer
+//! markers would raise the throughput here, but make replies wait longer where nodes have their own
+//! machines.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,9 +42,7 @@ use hive_test_support::process::built_exe;
 use hive_test_support::wait;
 
 use crate::bare_durable::{CONFIRM_FLAG, RELAY_FLAG};
-use crate::report::{
-    CPU_REPLICATED, Measurement, P50_HEADLINE, P99, REQUESTS, Report, SYSCALLS, Sample,
-};
+use crate::report::{CPU_REPLICATED, Measurement, P50, P99, REQUESTS, Report, SYSCALLS, Sample};
 use crate::scenarios::syscalls_per_request;
 use crate::support::exchange::{self, Exchange, SMALL_VALUE_BYTES};
 use crate::support::load::LoadGenerator;
@@ -150,7 +177,7 @@ impl AccessPath {
         let cpu = cpu_seconds().into_iter().zip(before).map(|(after, before)| after - before);
         let mut values = vec![
             (&REQUESTS, requests / result.seconds),
-            (&P50_HEADLINE, result.quantile(0.5)),
+            (&P50, result.quantile(0.5)),
             (&P99, result.quantile(0.99)),
         ];
         values.extend(CPU_REPLICATED.iter().zip(cpu.map(|seconds| seconds / requests * 1e6)));
