@@ -1,6 +1,8 @@
 //! Sets of hash slots, and the slots that each shard should have.
 
+use std::collections::BTreeMap;
 use std::ops::{BitAnd, BitOr, Sub};
+use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
@@ -108,17 +110,32 @@ impl Sub for &Slots {
     }
 }
 
-/// The union.
+/// The union. The rules unite the slots in hundreds of table entries, and adding one set after the
+/// other would copy the result that often.
 impl<'a> FromIterator<&'a Slots> for Slots {
     fn from_iter<I: IntoIterator<Item = &'a Slots>>(sets: I) -> Slots {
-        let sets = sets.into_iter().filter(|slots| !slots.is_empty());
-        sets.fold(Slots::default(), |union, slots| &union | slots)
+        let mut ranges: Vec<_> = sets.into_iter().flat_map(Slots::ranges).collect();
+        ranges.sort_unstable_by_key(|(first, _)| *first);
+        let mut bounds: Vec<u16> = Vec::new();
+        for (first, last) in ranges {
+            match bounds.last_mut() {
+                Some(end) if first <= *end => *end = (last + 1).max(*end),
+                _ => bounds.extend([first, last + 1]),
+            }
+        }
+        Slots(bounds)
     }
 }
 
 /// The slots of each shard. Every added shard takes the highest slots of all earlier ones, so that
 /// the fewest slots move. Running clusters rely on this layout: a change would move their data.
 pub fn layout(shards: Shard) -> Vec<Slots> {
+    // Each turn needs the layout several times, and its cost grows with the cube of the shards.
+    static KNOWN: Mutex<BTreeMap<Shard, Vec<Slots>>> = Mutex::new(BTreeMap::new());
+    hive_net::lock(&KNOWN).entry(shards).or_insert_with(|| compute_layout(shards)).clone()
+}
+
+fn compute_layout(shards: Shard) -> Vec<Slots> {
     let mut owned = vec![Slots::all()];
     for count in 2..=shards {
         for (shard, slots) in (0..).zip(&mut owned) {
@@ -144,6 +161,7 @@ mod tests {
         for (a, b) in (0..64).flat_map(|a| (0..64).map(move |b| (a, b))) {
             let (left, right) = (from_bits(a), from_bits(b));
             assert_eq!(&left | &right, from_bits(a | b));
+            assert_eq!([&left, &right, &left].into_iter().collect::<Slots>(), &left | &right);
             assert_eq!(&left & &right, from_bits(a & b));
             assert_eq!(&left - &right, from_bits(a & !b));
             assert_eq!(u32::from(left.len()), a.count_ones());
