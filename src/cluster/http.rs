@@ -40,6 +40,8 @@ const STATUS_LIFE: Duration = Duration::from_millis(250);
 pub(crate) struct Published {
     pub at: Duration,
     pub report: Report,
+    /// The report for other sidecars. While a cluster forms, all of them request it in each turn.
+    pub json: Option<String>,
     pub addresses: BTreeSet<IpAddr>,
     pub counters: Counters,
     pub volume: Option<VolumeStatus>,
@@ -152,7 +154,8 @@ impl HttpHandler for Router {
             "/readyz" => unavailable(report.waiting.as_deref().unwrap_or("the cluster is down")),
             REPORT_PATH => {
                 let nonce = query_parameter(request.uri().query(), "nonce").unwrap_or_default();
-                match peers::sign(&self.client.keyring, &nonce, report) {
+                let sign = |json| peers::sign(&self.client.keyring, &nonce, json);
+                match published.json.as_deref().and_then(sign) {
                     Some(body) if age < REPORT_LIFE.get() => text_response(StatusCode::OK, &body),
                     _ => unavailable("the report is too old"),
                 }

@@ -45,11 +45,10 @@ fn mac(secret: &Secret, nonce: &str, json: &str) -> Option<Blake2sMac256> {
     Some(mac.chain_update(nonce.len().to_le_bytes()).chain_update(nonce).chain_update(json))
 }
 
-/// The body of the response to a request with this nonce.
-pub(crate) fn sign(keyring: &Keyring, nonce: &str, report: &Report) -> Option<String> {
-    let json = serde_json::to_string(report).ok()?;
-    let signature = mac(keyring.secrets().first()?, nonce, &json)?.finalize().into_bytes();
-    Some(serde_json::to_string(&Signature(signature.into())).ok()? + "\n" + &json)
+/// The body of the response to a request with this nonce. `json` is the report.
+pub(crate) fn sign(keyring: &Keyring, nonce: &str, json: &str) -> Option<String> {
+    let signature = mac(keyring.secrets().first()?, nonce, json)?.finalize().into_bytes();
+    Some(serde_json::to_string(&Signature(signature.into())).ok()? + "\n" + json)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -255,7 +254,8 @@ mod tests {
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");
         let sender = client("shop", old);
-        let body = sign(&sender.keyring, "1", &report).expect("a body");
+        let json = serde_json::to_string(&report).expect("JSON");
+        let body = sign(&sender.keyring, "1", &json).expect("a body");
         assert!(!body.contains(old));
         assert_eq!(client("shop", &format!("{new}\n{old}")).verify(ip, "1", &body), Ok(report));
         assert_eq!(client("shop", new).verify(ip, "1", &body), Err(FetchError::OtherSecret));

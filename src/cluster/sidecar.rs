@@ -180,7 +180,8 @@ impl Sidecar {
         }
         let addresses = self.listed.iter().copied().chain(peers::known_to(&me)).collect();
         let (counters, volume) = (self.counters, self.redis.volume().and_then(LocalVolume::status));
-        let published = Published { at: boot_time(), report: me, addresses, counters, volume };
+        let (at, json) = (boot_time(), serde_json::to_string(&me).ok());
+        let published = Published { at, report: me, json, addresses, counters, volume };
         let published = Arc::new(published);
         self.publisher.send_replace(Some(published.clone()));
         let Published { report: me, addresses, .. } = &*published;
