@@ -168,7 +168,12 @@ impl Peers {
     pub async fn refresh(&mut self, me: &Report, addresses: &BTreeSet<IpAddr>, everyone: bool) {
         self.peers.retain(|ip, peer| addresses.contains(ip) || peer.is_pending);
         for ip in addresses.iter().filter(|ip| **ip != me.ip) {
-            self.peers.entry(*ip).or_default();
+            // Each report has a table of all nodes, so keeping all would need quadratic memory.
+            self.peers
+                .entry(*ip)
+                .or_default()
+                .report
+                .take_if(|(asked_at, _)| !is_recent(*asked_at));
         }
         while let Some(Ok((ip, result))) = self.requests.try_join_next() {
             self.record(ip, result);
@@ -215,11 +220,12 @@ impl Peers {
 
     pub fn reports(&self) -> Vec<&Report> {
         let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
-        reports
-            .filter(|(asked_at, _)| boot_time().saturating_sub(*asked_at) < REPORT_LIFE.get())
-            .map(|(_, it)| it)
-            .collect()
+        reports.filter(|(asked_at, _)| is_recent(*asked_at)).map(|(_, it)| it).collect()
     }
+}
+
+fn is_recent(asked_at: Duration) -> bool {
+    boot_time().saturating_sub(asked_at) < REPORT_LIFE.get()
 }
 
 #[cfg(test)]
