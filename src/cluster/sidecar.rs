@@ -8,12 +8,13 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, anyhow};
 use hive_discovery::Discovery;
 use hive_redis::UserSync;
+use hive_redis::client::RedisConnection;
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
 use hive_status::problem::Code;
 use hive_status::timestamp_now;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::decider::{Decider, TURN};
 use crate::http::{Counters, Published, Router};
@@ -30,6 +31,8 @@ use crate::settings::{NodeSettings, read_shards_file};
 const REDIRECT_TIME: Duration = Duration::from_secs(2);
 /// How often the cause of a wait is looked for, which costs a login at the master.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(2);
+/// A Redis that ends may close its connections before its ports, and would then count as silent.
+const EXIT_TIME: Duration = Duration::from_millis(10);
 
 /// Runs the sidecar until SIGTERM or SIGINT, and then until another node has its slots or
 /// `--last-copy-timeout` has passed. A second signal ends it at once.
@@ -168,7 +171,7 @@ impl Sidecar {
                     return;
                 }
             }
-            sleep_until(now + TURN).await;
+            pause(now + TURN, self.redis.connection().filter(|_| me.server().is_some())).await;
         }
     }
 
@@ -331,6 +334,15 @@ impl Sidecar {
     }
 }
 
+/// Waits for the next turn. That begins early if a running Redis closes its connection, because the
+/// replicas take over as soon as the report shows its end.
+async fn pause(until: Instant, redis: Option<&RedisConnection>) {
+    let Some(redis) = redis else { return sleep_until(until).await };
+    if timeout_at(until, redis.wait_closed()).await.is_ok() {
+        sleep(EXIT_TIME).await;
+    }
+}
+
 fn log_wait(wait: &Wait) {
     let what = wait.to_string();
     match wait {
@@ -359,4 +371,33 @@ fn watch_shards(settings: &NodeSettings) -> watch::Receiver<ShardCount> {
         tokio::spawn(reload_periodically(RELOAD_INTERVAL, sender, read, apply));
     }
     receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_redis::client::RedisAccess;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::settings::connector;
+
+    #[tokio::test]
+    async fn the_end_of_redis_begins_the_next_turn() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let connector = connector(listener.local_addr().expect("an address"), &RedisAccess::none());
+        let accept = async {
+            let (mut server, _) = listener.accept().await.expect("a client");
+            server.read_u8().await.expect("CLIENT SETNAME");
+            server.write_all(b"+OK\r\n").await.expect("a reply");
+            server
+        };
+        let (redis, server) = tokio::join!(connector.connect(), accept);
+        let redis = redis.expect("a connection");
+        let mut pause = Box::pin(pause(Instant::now() + Duration::from_secs(3600), Some(&redis)));
+        assert!(timeout(TURN, &mut pause).await.is_err(), "the pause ends while Redis runs");
+        drop(server);
+        timeout(Duration::from_secs(60), pause).await.expect("the pause ends with Redis");
+    }
 }

@@ -132,6 +132,10 @@ impl LocalRedis {
         self.access.problems(SystemTime::now()).into_iter().chain(self.certificates.problem.clone())
     }
 
+    pub fn connection(&self) -> Option<&RedisConnection> {
+        self.connection.as_deref()
+    }
+
     pub fn volume(&self) -> Option<&LocalVolume> {
         self.volume.as_ref()
     }
