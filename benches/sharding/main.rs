@@ -1,184 +1,83 @@
-//! `redis-hive cluster` beside plain Redis Cluster: failovers, planned changes, and a sidecar at
-//! rest. Plain Cluster is the same cluster after its sidecars have been killed.
+//! `redis-hive cluster` beside plain Redis Cluster, and at ten times the size.
+//!
+//! All nodes run on this machine, and share its processors. A shard has two nodes, the node timeout
+//! is 5 s, and the volumes are in `TMPDIR`. Plain Cluster is the same cluster after its sidecars
+//! have been killed. A cell has the median of the rounds, and their range in parentheses. A ratio
+//! compares medians, and errors and lost keys are sums. Each part has its method at the head of its file:
+//!
+//! | part | question |
+//! |---|---|
+//! | `failovers` | How long does a shard refuse writes after its master fails? |
+//! | `data` | How much longer do a resize and a total outage take with ten times the data? |
+//! | `nodes` | What do forming, a failover and an idle sidecar cost with ten times the nodes? |
 
+mod data;
+mod failovers;
 #[allow(dead_code)]
 #[path = "../../tests/redis_cluster/harness.rs"]
 mod harness;
+mod nodes;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
-use harness::{Cluster, LIMIT, VOLUMES};
+use harness::{Cluster, LIMIT};
 use hive_local::cluster::LocalClusterOptions;
-use hive_local::nodes::NodePart;
-use hive_test_support::redis_server::send;
-use hive_test_support::wait;
-use support::table::{Metric, print_table};
-use support::{millis, usage};
+use hive_local::nodes::HTTP_PORT;
+use hive_test_support::{http, wait};
+use support::table::{Table, median};
 
-const PARTS: [&str; 3] = ["failovers", "changes", "idle"];
-const OLD_KEYS: usize = 1000;
-const VALUE_BYTES: usize = 64 << 10;
+const PARTS: [&str; 3] = ["failovers", "data", "nodes"];
 
 #[derive(Parser)]
 struct Arguments {
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Only these parts: failovers, changes, idle
+    /// Only these parts: failovers, data, nodes
     #[arg(long, value_delimiter = ',')]
     parts: Vec<String>,
-    /// The data during planned changes
+    /// The larger size of the part `data`. The smaller one is a tenth
     #[arg(long, default_value_t = 1000)]
     megabytes: usize,
-    /// How long sidecars at rest are measured
-    #[arg(long, default_value_t = 30)]
+    /// The larger size of the part `nodes`. The smaller one has three shards
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u8).range(3..=64))]
+    shards: u8,
+    /// How long idle sidecars are measured in each round
+    #[arg(long, default_value_t = 10)]
     idle_seconds: u64,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Fault {
-    RedisDies,
-    RedisRestartsEmpty,
-    PodDies,
-    MachineDies,
+/// Adds a sample of each round to two columns, and returns the medians of both.
+fn add_pairs(
+    table: &mut Table,
+    row: &str,
+    columns: [&str; 2],
+    rounds: impl Iterator<Item = [f64; 2]> + Clone,
+) -> [f64; 2] {
+    [0, 1].map(|side| {
+        let samples: Vec<f64> = rounds.clone().map(|pair| pair[side]).collect();
+        samples.iter().for_each(|sample| table.add(row, columns[side], *sample));
+        median(samples).expect("at least one round")
+    })
 }
 
 fn options(env: &[&str]) -> LocalClusterOptions {
-    harness::options_with_default_limits(env).expect("tests/servers installs the server")
+    let options = harness::options_with_default_limits(env);
+    let options = options.expect("tests/servers installs the server");
+    LocalClusterOptions { nodes_per_shard: 2, addresses: 8, ..options }
 }
 
-/// The time until all slots take writes again, and the number of older keys that are lost.
-fn failover(fault: Fault, has_sidecars: bool) -> (Duration, usize) {
-    let mut cluster = Cluster::formed(options(&["REDIS_APPENDFSYNC=everysec"]));
-    let keys = cluster.write_keys("old", OLD_KEYS);
-    cluster.wait_until_replicated();
-    let (master, replicas) = cluster.roles(0);
-    if !has_sidecars {
-        cluster.nodes.iter_mut().for_each(|node| node.kill(NodePart::Sidecar));
-    }
-    let mut client = cluster.client();
-    let key = keys.iter().find(|key| client.set(key).is_ok_and(|it| it == cluster.addr(master)));
-    let command = ["SET", key.expect("a key of the shard"), "1"];
-    let started = Instant::now();
-    match fault {
-        Fault::RedisDies | Fault::RedisRestartsEmpty => cluster.nodes[master].kill(NodePart::Redis),
-        Fault::PodDies => cluster.kill(&[master]),
-        Fault::MachineDies => cluster.nodes[master].freeze(NodePart::Both),
-    }
-    let mut candidates = replicas;
-    if fault == Fault::RedisRestartsEmpty {
-        std::fs::remove_dir_all(cluster.nodes[master].dir.join("data/appendonlydir"))
-            .expect("an AOF");
-        cluster.start_part(master, NodePart::Redis);
-        candidates.push(master);
-    }
-    if fault == Fault::RedisRestartsEmpty && !has_sidecars {
-        let side_port = (cluster.nodes[master].ip, 6378).into();
-        let mut redis = wait::until("Redis runs", || cluster.login.connect(side_port));
-        send(&mut redis, &["CONFIG", "SET", "port", "6379"]).expect("Redis opens");
-    }
-    while !candidates.iter().any(|node| cluster.query::<()>(*node, &command).is_ok()) {
-        assert!(started.elapsed() < LIMIT, "writes do not resume");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    let outage = started.elapsed();
-    if fault == Fault::MachineDies {
-        cluster.kill(&[master]);
-    }
-    (outage, cluster.missing(&keys).len())
-}
-
-fn failovers(rounds: usize) {
-    let mut metrics = Vec::new();
-    for (fault, label) in [
-        (Fault::RedisDies, "Redis dies"),
-        (Fault::RedisRestartsEmpty, "Redis restarts empty"),
-        (Fault::PodDies, "pod dies"),
-        (Fault::MachineDies, "machine dies"),
-    ] {
-        let mut systems = ["redis-hive", "plain Cluster"].map(|system| {
-            let outage = Metric::new(format!("{label}, {system}: writes resume"), "ms", 0);
-            [outage, Metric::new(format!("{label}, {system}: lost of {OLD_KEYS}"), "keys", 0)]
+/// Waits until all nodes pass their readiness probe. Unlike a status, which asks every node, that
+/// hardly loads the cluster.
+fn wait_until_ready(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        wait::within("the node is ready", LIMIT * 2, || {
+            let reply = http::get((node.ip, HTTP_PORT).into(), "/readyz", wait::TIMEOUT);
+            reply.is_ok_and(|(code, _)| code == 200)
         });
-        let mut ratio = Metric::new(format!("{label}: redis-hive / plain Cluster"), "", 2);
-        // The systems alternate, so that both meet the same load of the machine.
-        for _ in 0..rounds {
-            let results = [true, false].map(|has_sidecars| failover(fault, has_sidecars));
-            for ([outage, lost], (time, keys)) in systems.iter_mut().zip(results) {
-                outage.add(millis(time));
-                lost.add(keys as f64);
-            }
-            ratio.add(results[0].0.div_duration_f64(results[1].0));
-        }
-        metrics.extend(systems.into_iter().flatten().chain([ratio]));
     }
-    print_table("A master fails", &metrics);
-}
-
-/// Makes a change under load, waits until the cluster is complete, and looks for the keys of the
-/// load and for `data`.
-fn measure(
-    cluster: &mut Cluster,
-    data: &[String],
-    label: &str,
-    change: fn(&mut Cluster),
-) -> [Metric; 3] {
-    let (writer, started) = (cluster.start_writer(label), Instant::now());
-    change(cluster);
-    cluster.wait_until_complete();
-    let (seconds, written) = (started.elapsed().as_secs_f64(), writer.stop());
-    let lost = cluster.missing(&written.acked).len() + cluster.missing(data).len();
-    [(seconds, "s"), (written.errors.len() as f64, "errors"), (lost as f64, "lost")].map(
-        |(value, unit)| {
-            let mut metric = Metric::new(label, unit, 1);
-            metric.add(value);
-            metric
-        },
-    )
-}
-
-fn changes(megabytes: usize) {
-    let mut cluster = Cluster::formed(options(&[VOLUMES]));
-    let (mut client, value) = (cluster.client(), "x".repeat(VALUE_BYTES));
-    let count = megabytes * 1_000_000 / VALUE_BYTES;
-    let data: Vec<String> = (0..count).map(|number| format!("large{number}")).collect();
-    for key in &data {
-        client.send(key, &["SET", key, &value]).expect("a write");
-    }
-    let mut metrics = Vec::new();
-    let mut run = |label, change| metrics.extend(measure(&mut cluster, &data, label, change));
-    run("3 to 4 shards", Cluster::grow_to_four);
-    run("4 to 3 shards", Cluster::shrink_to_three);
-    run("rollout", Cluster::roll_out);
-    run("all pods return at new addresses", |cluster| {
-        let all = cluster.all();
-        cluster.kill(&all);
-        all.into_iter().for_each(|node| cluster.move_to_new_address(node));
-        cluster.start_all();
-    });
-    print_table(&format!("Changes under load, with {megabytes} MB"), &metrics);
-}
-
-fn idle(shards: u8, duration: Duration) -> [Metric; 2] {
-    let options = LocalClusterOptions { nodes_per_shard: 2, addresses: shards * 2, ..options(&[]) };
-    let mut cluster = Cluster::new(options);
-    (3..shards).for_each(|shard| cluster.add_shard(shard.into()));
-    cluster.set_shards(shards.into()).expect("a file");
-    cluster.start_all();
-    cluster.wait_until_complete();
-    let pids: Vec<u32> =
-        cluster.nodes.iter().flat_map(|it| &it.sidecar).map(|it| it.id()).collect();
-    let before: Vec<f64> = pids.iter().map(|pid| usage::cpu_seconds(&[*pid])).collect();
-    std::thread::sleep(duration);
-    let mut cpu = Metric::new(format!("{} nodes: processor", pids.len()), "%", 2);
-    let mut memory = Metric::new(format!("{} nodes: resident memory", pids.len()), "MiB", 1);
-    for (pid, before) in pids.into_iter().zip(before) {
-        cpu.add((usage::cpu_seconds(&[pid]) - before) / duration.as_secs_f64() * 100.0);
-        memory.add(usage::resident_mib(pid));
-    }
-    [cpu, memory]
 }
 
 fn main() {
@@ -186,14 +85,13 @@ fn main() {
     support::check_selection("--parts", &arguments.parts, &PARTS);
     let is_selected = |part| support::is_selected(&arguments.parts, part);
     if is_selected("failovers") {
-        failovers(arguments.rounds);
+        failovers::run(arguments.rounds);
     }
-    if is_selected("changes") {
-        changes(arguments.megabytes);
+    if is_selected("data") {
+        data::run(arguments.rounds, arguments.megabytes);
     }
-    if is_selected("idle") {
-        let duration = Duration::from_secs(arguments.idle_seconds);
-        let metrics: Vec<Metric> = [3, 15].into_iter().flat_map(|it| idle(it, duration)).collect();
-        print_table("A sidecar at rest", &metrics);
+    if is_selected("nodes") {
+        let idle_time = Duration::from_secs(arguments.idle_seconds);
+        nodes::run(arguments.rounds, arguments.shards, idle_time);
     }
 }

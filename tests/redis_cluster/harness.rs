@@ -213,6 +213,10 @@ impl Cluster {
         self.set_shards(3).expect("a file");
         assert!(self.wait_until_complete().to_string().contains("shard 3 has no slots"));
         assert_eq!(self.run(0, &["cluster", "check-drained", "3"]), (0, String::new()));
+        self.remove_fourth_shard();
+    }
+
+    pub fn remove_fourth_shard(&mut self) {
         while let Some(node) = self.nodes.iter().rposition(|node| node.shard == 3) {
             self.stop(node);
             self.nodes.remove(node);
