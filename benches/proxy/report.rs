@@ -28,7 +28,6 @@ pub static MEGABYTES: Metric = Metric("MB/s");
 pub static CONNECTIONS: Metric = Metric("connections/s");
 pub static MESSAGES: Metric = Metric("messages/s");
 pub static P50: Metric = Metric("p50 us");
-pub static P50_HEADLINE: Metric = Metric("p50 us");
 pub static P99: Metric = Metric("p99 us");
 pub static P999: Metric = Metric("p99.9 us");
 pub static P99_RATIO: Metric = Metric("p99 : p99 alone");
