@@ -185,19 +185,25 @@ fn every_server_of_a_cluster_repeats_a_restore_that_has_not_loaded() {
     cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_restores_are_repeated);
 }
 
-/// The promise in the manual names this loss, and has to change when the servers do.
+/// The reference names these losses, and has to change when the servers do.
 #[test]
-fn redis_loses_a_hash_field_whose_removed_expiry_has_passed_and_valkey_keeps_it() {
-    for (name, kept) in [("redis-7.4", 0), ("redis-8.8", 0), ("valkey-9.1", 1)] {
+fn the_servers_lose_the_documented_writes_to_hash_fields_that_expire() {
+    for (name, kept, sum) in [("redis-7.4", 0, 6), ("redis-8.8", 0, 6), ("valkey-9.1", 1, 1)] {
         let Some(mut server) = Server::new(name, SETUPS[0]) else { continue };
         let mut connection = server.restart();
         let writes = "HSET hash a 1 b 1 c 1; MULTI; HPEXPIRE hash SHORT FIELDS 2 a b
-            HPERSIST hash FIELDS 1 a; HEXPIRE hash 9999 FIELDS 1 b; EXEC";
+            HPERSIST hash FIELDS 1 a; HEXPIRE hash 9999 FIELDS 1 b; EXEC
+            HSET fields a 1; HEXPIRE fields 9999 FIELDS 1 a; HINCRBY fields a 5";
         run_and_outlive(&mut connection, writes);
-        let reads = "HEXISTS hash a; HEXISTS hash b";
-        assert_eq!(run(&mut connection, reads), [1, 1].map(Value::Int), "{name}");
-        assert_eq!(run(&mut server.restart(), reads), [kept, 1].map(Value::Int), "{name}");
+        let reads = "HEXISTS hash a; HEXISTS hash b; HGET fields a";
+        let replies = |kept, sum: u8| {
+            [Value::Int(kept), Value::Int(1), Value::BulkString(sum.to_string().into())]
+        };
+        assert_eq!(run(&mut connection, reads), replies(1, 6), "{name}");
+        assert_eq!(run(&mut server.restart(), reads), replies(kept, sum), "{name}");
     }
-    let promise = crate::checkout::read_file("docs/operate/volumes.md");
-    assert!(promise.contains("Redis 7.4 to 8.8") && promise.contains("`HPERSIST`"));
+    let page = crate::checkout::read_file("docs/reference/redis.md");
+    for words in ["Redis 7.4 to 8.8", "`HPERSIST`", "Valkey 9.0 and 9.1", "`HINCRBY`"] {
+        assert!(page.contains(words), "{words}");
+    }
 }
