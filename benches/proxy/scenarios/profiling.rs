@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::{fs, io};
 
+use hive_test_support::process::{built_exe, exe};
 use rustix::process::{Pid, Signal};
 
 use super::throughput::{BULK_CONNECTIONS, MANY_CLIENTS, VALUE_SIZES};
@@ -77,7 +78,9 @@ pub fn instructions(params: &RunParams, system: &mut System) -> io::Result<Vec<M
     fs::create_dir_all(&dir)?;
     let wrapper = dir.join("redis-hive");
     let program = system.replace_program(wrapper.clone())?;
-    let (program_text, out) = (program.display(), dir.join("out"));
+    // The program of a release crashes under valgrind, unlike the one that `cargo bench` builds.
+    let counted = if program == exe() { built_exe() } else { program.clone() };
+    let (program_text, out) = (counted.display(), dir.join("out"));
     let callgrind = "valgrind --tool=callgrind --separate-threads=yes --fair-sched=yes";
     let script = format!(
         "#!/bin/sh\n[ \"$1\" = run ] || exec '{program_text}' \"$@\"\n\
