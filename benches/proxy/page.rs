@@ -3,8 +3,8 @@
 use crate::competitors::TWEMPROXY;
 use crate::durable::BASELINE;
 use crate::report::{
-    CONNECTIONS, CPU_BYTES, CPU_CONNECTIONS, CPU_MESSAGES, CPU_REQUESTS, MEGABYTES,
-    MEMORY_PER_CONNECTION, MESSAGES, Metric, MetricKey, P50, P99, REQUESTS, Report,
+    CONNECTIONS, CPU_BYTES, CPU_CONNECTIONS, CPU_MESSAGES, CPU_REPLICATED, CPU_REQUESTS, MEGABYTES,
+    MEMORY_PER_CONNECTION, MESSAGES, Metric, MetricKey, P50, P99, REQUESTS, Report, SYSCALLS,
 };
 use crate::scenarios::IDLE_LOAD;
 use crate::support::table::{Table, median};
@@ -97,6 +97,22 @@ pub fn print_tables(reports: &[Report]) {
             ("SET/s, pipelines of 16", "50 connections, pipeline 16, SET", &REQUESTS),
             ("GET/s, 1 client", "1 connection, GET", &REQUESTS),
             ("GET/s, 50 clients", "50 connections, GET", &REQUESTS),
+        ],
+    );
+    print_table(
+        reports,
+        "cost of a SET",
+        &[
+            ("durable, `shared`", Median("K=1, shared")),
+            ("`bare`", Median(BARE)),
+            ("`WAIT 1`", Median(BASELINE)),
+        ],
+        &[
+            ("50 clients: µs of all three sidecars", "50 connections, SET", &CPU_REPLICATED[2]),
+            ("50 clients: µs of the master's Redis", "50 connections, SET", &CPU_REPLICATED[0]),
+            ("50 clients: µs of each replica's Redis", "50 connections, SET", &CPU_REPLICATED[1]),
+            ("1 client: µs of all three sidecars", "1 connection, SET", &CPU_REPLICATED[2]),
+            ("1 client: their system calls", "1 connection, SET", &SYSCALLS),
         ],
     );
     print_table(
