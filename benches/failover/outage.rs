@@ -96,7 +96,8 @@ impl Fault {
         matches!(self.action, FaultAction::Terminate)
     }
 
-    /// Whether another Redis is the master afterwards.
+    /// Whether another Redis must be the master afterwards. Otherwise the old one stays, unless its
+    /// sidecar has died for the third time in a minute (ELECTION 4.3).
     pub fn changes_master(&self) -> bool {
         self.part != NodePart::Sidecar || self.hands_over()
     }
@@ -145,7 +146,7 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
         hive.agreement(&others)
             .filter(|agreed| agreed.epoch > before.epoch && agreed.leader != host)
     });
-    assert_eq!(after.master == before.master, !fault.changes_master(), "{}", fault.description);
+    assert!(after.master != before.master || !fault.changes_master(), "{}", fault.description);
     if fault.exits_after_drain() {
         wait::until("the stopping sidecar has ended", || {
             let node = hive.node(host).expect("the node exists");
