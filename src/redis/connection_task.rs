@@ -121,8 +121,9 @@ impl ConnectionTask {
         }
     }
 
-    /// Runs until the sender of the commands or the receiver of the reports is gone.
-    pub async fn run(mut self) {
+    /// Runs until the sender of the commands or the receiver of the reports is gone. Returns the
+    /// address of a probe that the task leaves without a result.
+    pub async fn run(mut self) -> Option<RedisAddr> {
         while !self.context.stopped {
             let delay = self.poll_redis().await;
             if self.context.stopped || delay.is_zero() {
@@ -142,6 +143,7 @@ impl ConnectionTask {
             self.context.wait_until(deadline, wakeup).await;
         }
         self.context.fail_order(OrderError::Gone).await;
+        self.context.pending_probe()
     }
 
     // Polling

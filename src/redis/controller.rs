@@ -293,6 +293,7 @@ impl RedisController {
     ) -> mpsc::UnboundedSender<TaskCommand> {
         connector.server = Some(target.server_kind());
         let endpoint = connector.endpoint.clone();
+        let probe_connector = self.settings.connector(endpoint.clone(), "probe-");
         let heartbeat = match target {
             TaskTarget::Local { .. } => self.settings.heartbeat,
             // The watched master is polled half as often, which halves the cost in an idle hive. If
@@ -324,7 +325,13 @@ impl RedisController {
             };
             self.spawn(reader.run());
         }
-        self.spawn(task.run());
+        let prober = self.prober.clone();
+        self.spawn(async move {
+            // An election sends no further probe to this address while it waits for that result.
+            if let Some(addr) = task.run().await {
+                prober.start(probe_connector, addr);
+            }
+        });
         sender
     }
 

@@ -34,6 +34,7 @@ const MAX_PROBED_ADDRESSES: usize = 1024;
 /// With this setting of Valkey, a replica also needs `SYNC`, which it sends on a second connection.
 const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
 
+#[derive(Clone)]
 pub(crate) struct RedisProber {
     timeout: Duration,
     inputs: mpsc::Sender<Input>,

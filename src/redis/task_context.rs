@@ -177,6 +177,12 @@ impl TaskContext {
         Connector { endpoint: addr.into(), server: None, ..self.connector.for_purpose(purpose) }
     }
 
+    /// The address of the watched master, if a probe of it has no result yet.
+    pub fn pending_probe(&self) -> Option<RedisAddr> {
+        let TaskTarget::Watched(addr) = self.target else { return None };
+        (!self.probe_deadlines.is_empty()).then_some(addr)
+    }
+
     pub fn drop_connection(&mut self) {
         self.connection = None;
         self.run_id = None;

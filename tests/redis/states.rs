@@ -371,6 +371,25 @@ async fn a_probe_of_a_frozen_server_ends_after_the_election_timeout() {
     }
 }
 
+/// A failover changes the watched master while a probe waits for the old one.
+#[tokio::test]
+async fn a_probe_gets_its_result_although_its_server_is_no_longer_watched() {
+    let Some(binary) = system_redis() else { return };
+    let server = RedisServer::master(&binary);
+    let mut driver = Driver::start(RedisSettings {
+        local: None,
+        election_timeout: Duration::from_secs(3600),
+        ..redis_settings(server.addr)
+    });
+    driver.watch(&server).await;
+    server.freeze();
+    driver.redis.probe(server.addr);
+    driver.redis.watch(None);
+    run_ready_tasks().await;
+    server.thaw();
+    assert!(is_up(&driver.expect_probe_result(server.addr).await));
+}
+
 #[tokio::test]
 async fn a_witness_watches_and_probes_but_reports_no_local_redis() {
     let Some(binary) = system_redis() else { return };
