@@ -1,5 +1,8 @@
 //! Throughput, latency and CPU time for small requests, large values, short connections and
 //! pub/sub.
+//!
+//! A short connection costs redis-hive four more socket options than the other proxies. They detect
+//! a vanished master.
 
 use std::io;
 use std::time::Instant;
