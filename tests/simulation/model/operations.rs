@@ -485,6 +485,20 @@ impl World {
             self.log(0, || format!("an operation still runs:\n{snapshot}"));
             self.record_violation("INV-41", 0, || "an operation does not end".into());
         }
+        self.restart_redis_with_unfinished_load();
+    }
+
+    /// The keys of a load that did not finish never become the master's (ELECTION 2.12). If the hive
+    /// has no other Redis, `status` asks a person to restart this one.
+    fn restart_redis_with_unfinished_load(&mut self) {
+        let mut servers = self.own_hosts();
+        servers.retain(|host| !self.hosts[*host].witness);
+        if let [host] = servers[..]
+            && self.hosts[host].redis.follows_loader()
+        {
+            self.crash_redis(host);
+            self.start_redis(host);
+        }
     }
 
     /// Whether an operation runs, or a standby site will start one.
