@@ -694,10 +694,13 @@ impl World {
             let others = self.hosts.iter().enumerate().filter(|(other, _)| *other != host);
             others.filter(|(_, machine)| machine.foreign.is_none() && machine.redis.alive)
         };
+        // The data of a restore that has failed ranks after the earlier data (ELECTION 2.11).
+        let has_failed = self.is_reported_as_not_restored(own_data);
         let other_has_copy = others().any(|(_, machine)| {
             let data = machine.redis.data;
-            machine.redis.is_complete()
-                && (self.history.lineage(data) == lineage || self.replaces(data, own_data))
+            let wins =
+                self.replaces(data, own_data) || (has_failed && self.replaces(own_data, data));
+            machine.redis.is_complete() && (self.history.lineage(data) == lineage || wins)
         });
         let is_being_copied = others().any(|(_, machine)| match machine.redis.link {
             ReplicaLink::Transfer(sync) => sync.from == source && self.now < sync.ends_at,

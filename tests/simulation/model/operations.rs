@@ -543,6 +543,11 @@ impl World {
         self.replacement(data).is_some_and(|(_, it)| it.operation.has_succeeded())
     }
 
+    /// Whether a person was told that the hive has kept its earlier data instead of this.
+    pub(crate) fn is_reported_as_not_restored(&self, data: Dataset) -> bool {
+        self.replacement(data).is_some_and(|(_, it)| it.operation.has_failed())
+    }
+
     pub(crate) fn record_promoted_data(&mut self, host: usize) {
         if let Some((number, _)) = self.replacement(self.data(host)) {
             let next_write = self.history.next_write();
