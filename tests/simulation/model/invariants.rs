@@ -79,7 +79,7 @@ pub struct Invariants {
     discarded: Vec<Dataset>,
     /// The hosts whose Redis has left a restore or an import, and has not synced since. Its data
     /// counts as empty, even if nothing has replaced the hive's copy there (ELECTION 2.11, 2.12).
-    abandoned_loads: BTreeSet<usize>,
+    pub(crate) abandoned_loads: BTreeSet<usize>,
     /// The data of each host at its last promotion, with the newest term among the copies that this
     /// data contained then. A full sync replaces those copies, but not what the data is worth.
     promoted_terms: BTreeMap<usize, (Dataset, Term)>,
@@ -586,7 +586,7 @@ impl World {
     /// another lineage (INV-26), or rank lower in the same lineage (INV-30).
     pub(crate) fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
-        let is_abandoned = self.invariants.abandoned_loads.remove(&host);
+        let is_abandoned = self.invariants.abandoned_loads.contains(&host);
         if self.hosts[source].foreign.is_some() {
             // The foreign Redis has taken over the address of this replica's former master, and a
             // replica reconnects to that address by itself. Only its sidecar can prevent that, so

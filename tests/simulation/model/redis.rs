@@ -526,6 +526,7 @@ impl World {
         let generation = self.hosts[host].redis.generation;
         let load = FullSync { started_at: self.now, ends_at: until, ..sync };
         self.begin_rewrite(host, sync, until);
+        self.invariants.abandoned_loads.remove(&host);
         self.hosts[host].redis.start_load(load);
         self.log(host, || format!("redis flushes and loads {} keys", sync.data.keys()));
         self.disconnect_replicas(host, generation);

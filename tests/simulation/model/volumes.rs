@@ -114,7 +114,8 @@ impl World {
     fn check_overwrite(&mut self, host: usize, sync: FullSync) {
         let (volume, redis) = (&self.hosts[host].volume, &self.hosts[host].redis);
         let lost = self.history.acked_missing_from(redis.data, sync.data);
-        let is_covered = match redis.is_complete() {
+        let is_abandoned = self.invariants.abandoned_loads.contains(&host);
+        let is_covered = match redis.is_complete() && !is_abandoned {
             true => self.is_supervised(host, sync.from.0),
             false => volume.record.as_ref().is_some_and(|record| record.was_master),
         };
