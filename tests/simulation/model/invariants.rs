@@ -493,6 +493,12 @@ impl World {
         quorum < 2 || (0..self.hosts.len()).filter(votes).count() >= quorum
     }
 
+    /// Whether the last leadership of this node has ended in a switchover.
+    pub(crate) fn has_handed_over(&self, host: usize) -> bool {
+        let sidecar = self.hosts[host].sidecar.as_ref();
+        sidecar.is_some_and(|it| it.step_down_reason.ends_with("which has every byte"))
+    }
+
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
     fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
@@ -511,7 +517,8 @@ impl World {
         }
         // An acting leader that promotes its own Redis sends no transfer. It demotes the old master
         // first.
-        let announcement = announced.last().filter(|entry| entry.host == host)?;
+        let announcement =
+            announced.last().filter(|it| it.host == host && self.has_handed_over(host))?;
         let old = self.host_of_run(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;
         let demoted = [Some(addr), Some(RedisAddr::DETACHED)].contains(&redis.upstream);
