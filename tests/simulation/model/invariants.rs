@@ -399,6 +399,11 @@ impl World {
     }
 }
 
+/// Of two lineages, the larger one wins (ELECTION 2.4).
+fn data_size(data: Dataset) -> impl Ord {
+    (dataset_bytes(data) / MIB, data.keys())
+}
+
 /// Checks of promotions, syncs and exits, which can lose data.
 impl World {
     /// Checks an order before a Redis executes it. INV-27: a foreign Redis must never get an order.
@@ -625,12 +630,11 @@ impl World {
             return;
         }
         if self.history.lineage(own_data) != self.history.lineage(other_data) {
-            let measure = |data| (dataset_bytes(data) / MIB, data.keys());
             // A lineage that no second node has held may lose to a smaller one (ELECTION 2.4).
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
             let tentative =
                 unreplicated && self.history.lineage(other_data) < self.history.lineage(own_data);
-            if measure(other_data) < measure(own_data) && !discardable && !tentative {
+            if data_size(other_data) < data_size(own_data) && !discardable && !tentative {
                 self.record_violation("INV-26", host, || {
                     format!("{lost} writes wiped by {host_name}")
                 });
@@ -705,8 +709,10 @@ impl World {
         let has_failed = self.is_reported_as_not_restored(own_data);
         let other_has_copy = others().any(|(_, machine)| {
             let data = machine.redis.data;
-            let wins =
-                self.replaces(data, own_data) || (has_failed && self.replaces(own_data, data));
+            let wins = match self.replaces(own_data, data) {
+                true => has_failed,
+                false => self.replaces(data, own_data) || data_size(data) > data_size(own_data),
+            };
             machine.redis.is_complete() && (self.history.lineage(data) == lineage || wins)
         });
         let is_being_copied = others().any(|(_, machine)| match machine.redis.link {
