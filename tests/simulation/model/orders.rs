@@ -110,7 +110,19 @@ impl World {
             self.store_metadata(host, generation);
             self.check_order(server, command);
             let outcome = self.apply_order(server, command);
+            self.end_own_pause((host, generation), server, command);
             self.send_order_reply(host, generation, order_no, outcome);
+        }
+    }
+
+    /// As in `src/redis`, a sidecar that has paused the writes of a Redis ends that pause when it
+    /// attaches this Redis, which could not apply the stream otherwise.
+    fn end_own_pause(&mut self, sidecar: (usize, u32), server: usize, order: RedisOrder) {
+        let paused_by = &mut self.hosts[server].redis.paused_by;
+        match order {
+            RedisOrder::PauseWrites { .. } => *paused_by = Some(sidecar),
+            RedisOrder::Follow(_) if *paused_by == Some(sidecar) => self.resume_writes(server),
+            _ => {}
         }
     }
 
@@ -409,7 +421,7 @@ impl World {
 
     fn resume_writes(&mut self, server: usize) {
         let redis = &mut self.hosts[server].redis;
-        redis.paused_until = 0;
+        (redis.paused_until, redis.paused_by) = (0, None);
         let generation = redis.generation;
         self.handle_pause_expired(server, generation);
     }

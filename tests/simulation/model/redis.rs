@@ -55,6 +55,8 @@ pub struct SimRedis {
     /// Writes are paused because the data is being saved to `--rescue-dir`. The next order ends
     /// such a pause.
     pub(crate) paused_to_save: bool,
+    /// The host and the generation of the sidecar that has paused the writes by an order.
+    pub(crate) paused_by: Option<(usize, u32)>,
     /// `min-replicas-to-write`
     pub min_replicas: u32,
     /// For a master: how many replicas count for `min-replicas-to-write`.
@@ -150,6 +152,7 @@ impl SimRedis {
             paused_until: 0,
             paused_requests: Vec::new(),
             paused_to_save: false,
+            paused_by: None,
             min_replicas: 0,
             good_replicas: 0,
             acked_at: 0,
