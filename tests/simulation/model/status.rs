@@ -403,6 +403,7 @@ impl World {
         }
         let slowest_volume = others.iter().map(|it| self.hosts[*it].volume.delay).max();
         let max_gap = MAX_WRITE_GAP + 2 * slowest_volume.unwrap_or_default();
+        let is_throttled = others.iter().any(|it| self.hosts[*it].throttled);
         let mut writers = others.clone();
         writers.retain(|other| self.now - self.hosts[*other].last_ack_at < max_gap);
 
@@ -417,6 +418,8 @@ impl World {
             has_moved |= w.hosts[master].redis.alive
                 && !w.is_master(master)
                 && followed.any(|successor| w.is_master(successor));
+            // A throttled successor may take over only after the exit.
+            has_moved |= is_throttled && w.has_handed_over(host);
             w.hosts[host].sidecar.is_none()
         });
         if !has_exited {
