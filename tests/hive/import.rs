@@ -491,7 +491,8 @@ fn a_managed_server_is_dumped_and_restored() {
     let page =
         fs::read_to_string(repo_root().join("docs/operate/migrate.md")).expect("the page exists");
     let rules = page.split('`').find(|code| code.starts_with("~* ")).expect("the page has rules");
-    let rules = if is_redis_6 { rules.trim_end_matches(" +function|dump") } else { rules };
+    let rules =
+        if is_redis_6 { rules.trim_end_matches(" +pexpiretime +function|dump") } else { rules };
     let old = OldServer::start(&hive, debug);
     let set_rules = |rules: &str| old.query::<()>(&format!("ACL SETUSER mover {rules}"));
     set_rules(&format!("on >{OLD_PASSWORD} {rules}")).expect(rules);
@@ -504,8 +505,6 @@ fn a_managed_server_is_dumped_and_restored() {
     let keys = old.fill(1_000);
     let mut client = old.connect();
     write_all_types(&mut client, "managed").expect("the old server answers");
-    // The file has the time that a key had left, so its expiry moves by some milliseconds.
-    query::<()>(&mut client, "PERSIST expiring").expect("the old server answers");
     let digest = Digest::read(&mut client).expect("the old server answers");
     let (url, file) = (format!("redis://mover@{}", old.addr), hive.dir().join("managed.rdb"));
     let dump_command = |hive: &Hive| {

@@ -79,6 +79,33 @@ fn a_dump_waits_for_its_reader_and_reports_evictions() {
     assert!(text.contains("the server evicted"), "{text}");
 }
 
+/// Without `PEXPIRETIME`, which Redis 6.2 lacks, the time that a key has left must do.
+#[test]
+fn a_slow_reply_moves_an_expiry_only_without_pexpiretime() {
+    const EXPIRY_MS: i64 = 4_102_444_800_000;
+    let (Some(hive), Some(binary)) = (Hive::with_nodes(0), find_server("valkey-9.1")) else {
+        return;
+    };
+    let server = RedisServer::start(&binary, &[]);
+    server.query(&["SET", "key", "value", "PXAT", &EXPIRY_MS.to_string()]);
+    let relay = Relay::start(&hive, server.socket_addr());
+    relay.before_each_reply(|| std::thread::sleep(Duration::from_millis(20)));
+    let dumped_shift = || {
+        let file = dump_command(relay.addr).output().expect("the program exists").stdout;
+        std::fs::write(hive.dir().join("dumped.rdb"), file).expect("the directory is writable");
+        let dir = hive.dir().to_str().expect("the path is text");
+        let loaded = RedisServer::start(&binary, &["--dbfilename", "dumped.rdb", "--dir", dir]);
+        let mut expiry = redis::cmd("PEXPIRETIME");
+        expiry.arg("key");
+        wait::until("the file is loaded", || expiry.query::<i64>(&mut loaded.client()).ok())
+            - EXPIRY_MS
+    };
+    assert_eq!(dumped_shift(), 0);
+    server.query(&["ACL", "SETUSER", "default", "-pexpiretime"]);
+    let shift = dumped_shift();
+    assert!((1..60_000).contains(&shift), "{shift} ms");
+}
+
 #[test]
 fn small_keys_are_read_by_hundreds_with_progress() {
     let (Some(hive), Some(binary)) = (Hive::with_nodes(0), find_redis()) else { return };

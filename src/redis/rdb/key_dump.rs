@@ -203,6 +203,9 @@ struct KeyDump {
     /// How long the receiver of `chunks` may take for one of them.
     write_timeout: Duration,
     limit: RequestLimit,
+    /// Whether the server answers `PEXPIRETIME`. Otherwise `PTTL` is asked, and a key expires later
+    /// by the time that this reply was under way.
+    has_expire_time: bool,
     /// How many keys were written.
     keys: u64,
 }
@@ -213,9 +216,14 @@ impl KeyDump {
         chunks: mpsc::Sender<RdbChunk>,
         write_timeout: Duration,
     ) -> Result<KeyDump, StreamingError> {
-        let connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
-        let limit = RequestLimit::Keys(1);
-        Ok(KeyDump { connection, buffer: Vec::new(), chunks, write_timeout, limit, keys: 0 })
+        let mut connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
+        let has_expire_time = match connection.query(&["PEXPIRETIME", "redis-hive"]).await {
+            Ok(_) => true,
+            Err(StreamingError::Refused(_)) => false,
+            Err(error) => return Err(error),
+        };
+        let (buffer, limit) = (Vec::new(), RequestLimit::Keys(1));
+        Ok(KeyDump { connection, buffer, chunks, write_timeout, limit, has_expire_time, keys: 0 })
     }
 
     /// Connects, and writes the header and the functions.
@@ -356,12 +364,13 @@ impl KeyDump {
         self.connection.query(&["SELECT", &database.to_string()]).await?;
         self.buffer.push(OPCODE_SELECT_DB);
         push_length(&mut self.buffer, database as usize);
+        let expiry: &[u8] = if self.has_expire_time { b"PEXPIRETIME" } else { b"PTTL" };
         let (mut cursor, mut recent) = (b"0".to_vec(), RecentKeys::default());
         loop {
             let mut keys = self.scan(&mut cursor).await?;
             keys.retain(|key| recent.insert(key));
             for keys in self.split_into_requests(&keys).await? {
-                let commands = keys.iter().flat_map(|key| [[b"PTTL", &**key], [b"DUMP", &**key]]);
+                let commands = keys.iter().flat_map(|key| [[expiry, &**key], [b"DUMP", &**key]]);
                 let request: Vec<u8> =
                     commands.flat_map(|command| encode_request(&command).to_vec()).collect();
                 self.connection.send(&request).await?;
@@ -414,15 +423,16 @@ impl KeyDump {
         Ok(keys)
     }
 
-    /// Reads the replies to `PTTL` and `DUMP`, and writes the key unless it has expired.
+    /// Reads the expiry and the reply to `DUMP`, and writes the key unless it has expired.
     async fn write_key(&mut self, key: &[u8]) -> Result<(), StreamingError> {
-        let ttl_ms = self.read_number(':').await?;
+        let expiry_ms = self.read_number(':').await?;
         let Ok(length) = usize::try_from(self.read_number('$').await?) else { return Ok(()) };
         let mut remaining = length.checked_sub(1 + DUMP_FOOTER_LEN).ok_or_else(protocol_error)?;
-        if let Ok(ttl_ms) = u64::try_from(ttl_ms) {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        if let Ok(expiry_ms) = u64::try_from(expiry_ms) {
+            let since = if self.has_expire_time { UNIX_EPOCH } else { SystemTime::now() };
+            let since_ms = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
             self.buffer.push(OPCODE_EXPIRE_MS);
-            self.buffer.extend((now.as_millis() as u64).saturating_add(ttl_ms).to_le_bytes());
+            self.buffer.extend(since_ms.saturating_add(expiry_ms).to_le_bytes());
         }
         self.keys += 1;
         // In a file the name stands between the type and the value.
