@@ -620,7 +620,8 @@ impl World {
         let (own_data, other_data) = (redis.data, sync.data);
         let host_name = host_name(source);
         let discardable = self.hosts[host].discardable_run == Some(redis.run_id) || is_abandoned;
-        if self.replaces(own_data, other_data) && self.is_reported_as_restored(own_data) {
+        let is_restored = self.is_reported_as_restored(own_data) && !is_abandoned;
+        if self.replaces(own_data, other_data) && is_restored {
             return self.record_violation("INV-48", host, || {
                 format!("restored data wiped by {host_name}")
             });
