@@ -9,7 +9,7 @@ use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
 
-use crate::harness::{Cluster, VOLUMES, options};
+use crate::harness::{Cluster, LIMIT, VOLUMES, options};
 
 /// Runs a command as from another machine: it has only the address of a node.
 fn run_remotely(cluster: &Cluster, node: usize, args: &[&str]) -> (i32, String) {
@@ -66,7 +66,12 @@ fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
 
     // The replica remembers the change for a sidecar that restarts.
     let change = cluster.wait_until_complete().shards[1].master_change.clone();
-    for node in [replicas[0], master] {
+    assert!(change.is_some());
+    for (node, other) in [(replicas[0], master), (master, replicas[0])] {
+        // The status shows the change as soon as any one sidecar has it.
+        wait::within("the other sidecar knows the change", LIMIT, || {
+            cluster.report(other).is_some_and(|it| it.master_change == change)
+        });
         cluster.nodes[node].kill(NodePart::Sidecar);
         cluster.start(node);
         assert_eq!(cluster.wait_until_complete().shards[1].master_change, change);

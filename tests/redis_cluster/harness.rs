@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use hive_cluster::report::Report;
 use hive_cluster::slots::{layout, slot_of};
 use hive_cluster::status::{ClusterStatus, NodeState};
 use hive_cluster::table::Table;
@@ -275,6 +276,14 @@ impl Cluster {
         let (_, page) =
             http::get((self.nodes[node].ip, HTTP_PORT).into(), "/metrics", wait::TIMEOUT).ok()?;
         metric_in(&page, name)
+    }
+
+    /// What a node tells the other sidecars.
+    pub fn report(&self, node: usize) -> Option<Report> {
+        let (_, body) =
+            http::get((self.nodes[node].ip, HTTP_PORT).into(), "/node", wait::TIMEOUT).ok()?;
+        let (_signature, json) = body.split_once('\n')?;
+        serde_json::from_str(json).ok()
     }
 
     /// Waits until `status` fails, and has this text.
