@@ -45,7 +45,7 @@ pub enum StopObstacle {
     Missing(String),
     /// This other node could not take over or confirm writes.
     NotReady(NodeId),
-    /// The node `by` does not hear this node, so the two could not form a quorum.
+    /// The node `by` does not hear this node, so the two could not form a quorum or hand over.
     NotHeard {
         node: NodeId,
         by: NodeId,

@@ -120,8 +120,8 @@ pub(crate) fn of_all_nodes(
     nodes.iter().map(obstacles).collect()
 }
 
-/// The links that do not work among this node and the reachable peers. A stop may give any of
-/// these nodes the master, or make it necessary for the quorum.
+/// The links that do not work among this node, the reachable peers, and from this node to those
+/// that they hear. Any of these nodes may lead, get the master, or be necessary for the quorum.
 fn broken_links(facts: &Facts) -> Vec<StopObstacle> {
     let (me, own_usable) = (facts.settings.me, facts.usable_peers());
     let peers = || facts.reachable().map(|(node, _, heartbeat)| (node, heartbeat));
@@ -137,6 +137,12 @@ fn broken_links(facts: &Facts) -> Vec<StopObstacle> {
         let failing = failing.filter(|_| !is_witness);
         links.extend(failing.map(|(by, _)| StopObstacle::RedisUnusable { node, by }));
     }
+    let heard = peers().flat_map(|(_, it)| &it.heard_peers).map(|heard| heard.node);
+    let out_of_reach = heard.filter(|node| *node != me && !facts.is_reachable(*node));
+    links.extend(out_of_reach.map(|node| match facts.heard(node) {
+        Some(_) => StopObstacle::NotHeard { node: me, by: node },
+        None => StopObstacle::NotHeard { node, by: me },
+    }));
     links
 }
 

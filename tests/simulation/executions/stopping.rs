@@ -412,6 +412,17 @@ fn no_node_is_safe_to_stop_while_two_others_do_not_hear_each_other() {
     });
 }
 
+/// C has never heard B, and so does not miss it. As master, B could not serve the clients of C.
+#[test]
+fn no_node_is_safe_to_stop_while_a_peer_hears_a_node_that_this_one_does_not() {
+    run_scenario(3, default_config, |w| {
+        w.partition(B, C, Ports::Peer);
+        w.start_hive_at_once();
+        let expected = [StopObstacle::NotHeard { node: w.node_id(B), by: w.node_id(C) }];
+        w.expect(3 * SEC, "C reports the link", |w| stop_obstacles(w, C, A) == expected);
+    });
+}
+
 /// B could become the master, and then the clients of C could not write. B itself may stop.
 #[test]
 fn the_master_is_not_safe_to_stop_while_a_node_cannot_use_the_redis_of_a_successor() {
