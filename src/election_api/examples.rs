@@ -158,6 +158,8 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         master_offset: None,
         master_responsive: true,
         min_replicas: 0,
+        lowest_min_replicas: 0,
+        master_replicas: None,
         election_timestamp: WallTime(0),
         paused: false,
         taken_over: false,

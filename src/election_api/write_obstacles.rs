@@ -26,8 +26,8 @@ pub enum WriteObstacle {
     },
     /// Replies have waited for this long without any confirmation.
     Unconfirmed(Duration),
-    /// `min-replicas-to-write` stops the local master. Only the master notices a link that loses
-    /// all packets.
+    /// `min-replicas-to-write` stops the local master, or a master without a sidecar. Only the
+    /// master's node notices a link that loses all packets.
     TooFewConnected {
         connected: u32,
         required: u32,
@@ -88,11 +88,18 @@ impl ElectionStatus {
             let refuses = facts.redis_refuses || own.is_some();
             obstacles.extend(own);
             refuses
+        } else if let Some(peer) =
+            self.peers.iter().find(|peer| peer.reachable && peer.redis == Some(master.addr))
+        {
+            peer.problems.contains(NodeProblem::Writes)
         } else {
-            self.peers.iter().any(|peer| {
-                let has_master = peer.reachable && peer.redis == Some(master.addr);
-                has_master && peer.problems.contains(NodeProblem::Writes)
-            })
+            // No sidecar speaks for the master, so its own `INFO` has to do.
+            let required = self.lowest_min_replicas;
+            let connected = self.master_replicas.filter(|it| *it < required && shortage.is_none());
+            obstacles.extend(
+                connected.map(|connected| WriteObstacle::TooFewConnected { connected, required }),
+            );
+            false
         };
         obstacles.extend(refuses.then_some(WriteObstacle::MasterRefuses(master.addr.ip)));
         obstacles
@@ -171,6 +178,20 @@ mod tests {
             at_master().write_obstacles(WriteFacts { connected_replicas: 0, ..FACTS }),
             [TooFewConnected { connected: 0, required: 1 }, MasterRefuses(node_id(1).ip)]
         );
+    }
+
+    #[test]
+    fn every_node_reports_too_few_replicas_of_a_master_without_a_sidecar() {
+        let obstacles = |has_sidecar: bool, master_replicas: Option<u32>| {
+            let mut view = election_status(2, 2);
+            (view.lowest_min_replicas, view.master_replicas) = (1, master_replicas);
+            view.peers[0].reachable = has_sidecar;
+            view.write_obstacles(FACTS)
+        };
+        assert_eq!(obstacles(false, Some(0)), [TooFewConnected { connected: 0, required: 1 }]);
+        assert_eq!(obstacles(false, Some(1)), []);
+        assert_eq!(obstacles(false, None), []);
+        assert_eq!(obstacles(true, Some(0)), []);
     }
 
     #[test]

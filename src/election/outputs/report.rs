@@ -14,7 +14,7 @@ use crate::frame::VoteRefusalReason;
 use crate::journal_events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::operations::switchover::Switchover;
 use crate::rules::MoveReason::NoSidecar;
-use crate::rules::{StayReason, cold_start, compat, quorum, stored_copy, volume};
+use crate::rules::{StayReason, cold_start, compat, min_replicas, quorum, stored_copy, volume};
 use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
@@ -222,6 +222,8 @@ impl Election {
             master_offset: facts.master_copy().map(|copy| copy.info.offset),
             master_responsive: leadership.is_some_and(|it| facts.master_answers(&it.master)),
             min_replicas: self.min_replicas.on_local_redis(facts),
+            lowest_min_replicas: min_replicas::floor(facts),
+            master_replicas: facts.watch.info().map(|(info, _)| info.replicas),
             election_timestamp: facts.role.leaderless_since(),
             paused: self.pause.is_on(),
             taken_over: self.pause.is_taken_over(),
