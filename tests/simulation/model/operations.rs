@@ -52,6 +52,8 @@ pub struct Operations {
     replacements: Vec<Replacement>,
     last_id: u64,
     loader: Option<usize>,
+    /// The loader has a loopback address, so only the Redis of this host reaches it.
+    pub(crate) loader_owner: usize,
     /// The transfer that the loader serves.
     transfer: Weak<RefCell<Transfer>>,
     pub old_server: Option<OldServer>,
@@ -331,14 +333,12 @@ impl World {
         file: Option<Dataset>,
         operation: Option<Operation>,
     ) -> Result<(Rc<RefCell<Transfer>>, ReplId), String> {
-        let mut others = self.hosts.iter().enumerate().filter(|(host, _)| *host != owner.0);
-        let follows_loader = others.any(|(_, it)| it.redis.alive && it.redis.follows_loader());
-        if follows_loader || self.operations.loader.is_some_and(|it| self.hosts[it].redis.alive) {
+        if self.operations.loader.is_some_and(|it| self.hosts[it].redis.alive) {
             return Err("the only loader of the model is in use".into());
         }
         let loader =
             self.operations.loader.unwrap_or_else(|| self.add_outside_host(LOADER_ADDR.ip));
-        self.operations.loader = Some(loader);
+        (self.operations.loader, self.operations.loader_owner) = (Some(loader), owner.0);
         self.start_master(loader, file.unwrap_or(Dataset::EMPTY));
         if file.is_none() {
             let old = self.old_server().host;

@@ -400,7 +400,8 @@ impl World {
             return self.schedule_in(SEC, retry);
         };
         let source = &self.hosts[master].redis;
-        let open = self.net.can_reach_redis(host, master);
+        let open = self.net.can_reach_redis(host, master)
+            && (!redis.follows_loader() || host == self.operations.loader_owner);
         if open && source.alive && (source.frozen || source.is_busy(self.now)) {
             // The kernel accepts the connection, and the master answers when it wakes.
             return self.schedule_in(20 * MS, retry);
