@@ -621,7 +621,9 @@ impl World {
         let host_name = host_name(source);
         let discardable = self.hosts[host].discardable_run == Some(redis.run_id) || is_abandoned;
         let is_restored = self.is_reported_as_restored(own_data) && !is_abandoned;
-        if self.replaces(own_data, other_data) && is_restored {
+        // Without a quorum, each side of a split brain may restore data, and one of them must lose.
+        let may_lose = self.config.quorum <= 1 && self.is_loaded_apart(own_data, other_data);
+        if self.replaces(own_data, other_data) && is_restored && !may_lose {
             return self.record_violation("INV-48", host, || {
                 format!("restored data wiped by {host_name}")
             });

@@ -87,6 +87,8 @@ pub struct BackupFile {
 /// A data set that is meant to replace the data of the hive.
 struct Replacement {
     lineage: u32,
+    /// What the receiving Redis had before.
+    replaced: Dataset,
     /// How many writes any Redis had executed when this data was first promoted.
     promoted_after: Option<WriteId>,
     operation: Operation,
@@ -354,8 +356,13 @@ impl World {
         }
         let (lineage, replid) =
             (self.history.lineage(self.data(loader)), self.hosts[loader].redis.replid);
-        let replacement =
-            operation.map(|operation| Replacement { lineage, promoted_after: None, operation });
+        let replaced = self.data(owner.0);
+        let replacement = operation.map(|operation| Replacement {
+            lineage,
+            replaced,
+            promoted_after: None,
+            operation,
+        });
         self.operations.replacements.extend(replacement);
         let relay = RelayProgress { replid, full_syncs: 1, ..RelayProgress::default() };
         let transfer = Rc::new(RefCell::new(Transfer { relay, file_result: None }));
@@ -536,6 +543,15 @@ impl World {
     pub(crate) fn replaces(&self, data: Dataset, earlier: Dataset) -> bool {
         let number = |data| self.replacement(data).map(|(number, _)| number);
         number(data) > number(earlier)
+    }
+
+    /// Whether an operation brought `earlier`, and `data` has not replaced it, not even through
+    /// other data: the two were loaded on different sides of a split brain.
+    pub(crate) fn is_loaded_apart(&self, data: Dataset, earlier: Dataset) -> bool {
+        let mut chain = std::iter::successors(self.replacement(data), |(number, it)| {
+            self.replacement(it.replaced).filter(|(before, _)| before < number)
+        });
+        self.replacement(earlier).is_some_and(|(number, _)| chain.all(|it| it.0 != number))
     }
 
     /// Whether a person was told that the hive has this data.
