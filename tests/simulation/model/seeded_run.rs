@@ -500,12 +500,14 @@ impl World {
                 continue;
             }
             let sent_at = self.now;
+            let acked = |world: &World| world.hosts[host].last_ack_at >= sent_at;
             let mut done = false;
             for _ in 0..20 {
                 self.try_write(host);
-                let acked = |world: &World| world.hosts[host].last_ack_at >= sent_at;
                 done = done || self.run_until(100 * MS, acked);
             }
+            // The pause of 2 s after a lease may reach the master only when its path has opened.
+            done = done || self.run_until(200 * MS, acked);
             if !done && !self.invariants.is_violated() {
                 let snapshot = self.describe_hosts();
                 self.log(host, || format!("its write fails:\n{snapshot}"));
