@@ -403,7 +403,9 @@ impl World {
         }
         let slowest_volume = others.iter().map(|it| self.hosts[*it].volume.delay).max();
         let max_gap = MAX_WRITE_GAP + 2 * slowest_volume.unwrap_or_default();
-        let is_throttled = others.iter().any(|it| self.hosts[*it].throttled);
+        let throttled = others.iter().filter(|it| self.hosts[**it].throttled).count();
+        // A frame and its echo between two such nodes may take longer than a lease lasts.
+        let may_lose_lease = self.config.quorum > 1 && throttled > 1;
         let mut writers = others.clone();
         writers.retain(|other| self.now - self.hosts[*other].last_ack_at < max_gap);
 
@@ -419,7 +421,7 @@ impl World {
                 && !w.is_master(master)
                 && followed.any(|successor| w.is_master(successor));
             // A throttled successor may take over only after the exit.
-            has_moved |= is_throttled && w.has_handed_over(host);
+            has_moved |= throttled > 0 && w.has_handed_over(host);
             w.hosts[host].sidecar.is_none()
         });
         if !has_exited {
@@ -437,7 +439,7 @@ impl World {
             Err("writes are lost")
         } else if master == host && !has_moved {
             Err("the master does not move")
-        } else if !writes_continue {
+        } else if !writes_continue && !may_lose_lease {
             Err("writes stop")
         } else {
             Ok(())
