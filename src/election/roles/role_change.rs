@@ -79,7 +79,7 @@ impl Election {
                 self.step_down(Cause::SplitBrain, reason, Some(winner.leader), master);
                 // Allow the winner's master to replace the local copy. `step_down` records that too,
                 // but only if this node hears the winner directly.
-                self.facts.step_downs.prefer(Some(winner.master.run_id));
+                self.facts.step_downs.prefer((!is_same).then_some(winner.master.run_id));
             }
         }
     }
@@ -215,7 +215,11 @@ impl Election {
         master: OldMaster,
     ) {
         let Some(leadership) = self.facts.role.own_leadership() else { return };
-        self.facts.step_downs.prefer(successor.and_then(|to| master_run_of(&self.facts, to)));
+        // A successor that keeps the master has won no comparison with the local copy.
+        let successors_master = successor.and_then(|to| master_run_of(&self.facts, to));
+        self.facts
+            .step_downs
+            .prefer(successors_master.filter(|it| *it != leadership.master.run_id));
         // A step-down without a successor tells the peers that no lease is left, so they may vote
         // at once. If the master may still accept writes under the lease, such a step-down is not
         // announced, and the peers wait for the lease to end (rule 8).

@@ -291,6 +291,23 @@ fn the_cutover_works_after_the_master_of_two_nodes_has_died() {
     });
 }
 
+/// B hands the leadership back to the master's node, which is no reason to give up its copy.
+#[test]
+fn an_acting_leader_keeps_its_imported_data_when_the_sidecar_of_the_master_wakes() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        let import = start_import(w, B);
+        w.freeze_sidecar(A, 60 * SEC);
+        w.expect(5 * SEC, "B leads", |w| w.leads(B));
+        detach_old_server(w, &import, PLAIN);
+        w.run_up_to(300 * MS);
+        w.thaw_sidecar(A);
+        w.assert_always(SEC, "B does not copy A", |w| w.receivers_of(A).is_empty());
+        assert_eq!(w.expect_result(&import), Ok(()));
+        assert_imported(w);
+    });
+}
+
 /// Clients of the old server wait during the cutover, so the leader must hand over directly,
 /// without the delay of an election.
 #[test]
