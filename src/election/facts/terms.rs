@@ -58,7 +58,9 @@ impl Facts {
         let version = |copy: &DataCopy| copy.term.map(|term| term.data_version);
         let newest = self.copies().filter_map(|copy| version(&copy)).max()?;
         let mut restored = self.copies().filter(|copy| version(copy) == Some(newest));
-        let has_missed_it = restored.all(|copy| !copy.info.shares_replid(info));
+        // A loading Redis still reports the replication id of the data that it replaces.
+        let has_missed_it =
+            restored.all(|it| it.state == CopyState::Loading || !it.info.shares_replid(info));
         (newest > earlier.data_version && has_missed_it).then_some(earlier)
     }
 

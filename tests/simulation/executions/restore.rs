@@ -153,6 +153,13 @@ fn a_copy_of_unknown_term_does_not_undo_a_restore() {
     run_scenario(3, default_config, |w| miss_the_second_restore(w, true));
 }
 
+/// The other replica has the term of the second restore while it loads, but the stream of the first.
+#[test]
+fn a_copy_of_unknown_term_does_not_undo_a_restore_that_another_node_still_loads() {
+    let slow_loads = |config: &mut SimConfig| config.load_time = (SEC, 2 * SEC);
+    run_scenario(3, slow_loads, |w| miss_the_second_restore(w, false));
+}
+
 fn miss_the_second_restore(w: &mut World, sidecar_runs_briefly: bool) {
     w.start_hive();
     w.crash_sidecar(C);
