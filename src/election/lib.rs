@@ -423,7 +423,7 @@ impl Election {
             info.syncing && !self.facts.local.info().is_some_and(|before| before.syncing);
         self.facts.record_info_with_volume(info, now);
         if sync_started {
-            self.facts.record_sync_origin();
+            self.facts.record_sync_origin(None);
         }
     }
 

@@ -45,6 +45,9 @@ pub(crate) struct LocalRedis {
     loaded_offset: Option<u64>,
     /// The master's copy when the last full sync began (rule 2.2).
     sync_origin: Option<SyncOrigin>,
+    /// What `sync_origin` becomes when Redis replicates from this address. Until then, a full sync
+    /// from its earlier master may still end.
+    next_origin: Option<(RedisAddr, SyncOrigin)>,
     term: Option<Term>,
     /// Set while Redis has only loaded its copy from the volume (rule 9.3).
     stored: Option<StoredRank>,
@@ -128,7 +131,7 @@ impl Facts {
             // The sidecar restarted during the full sync, and forgot what the master had when it
             // began. The master's current copy is the best estimate.
             if self.local.is_loading_unknown_origin() {
-                self.record_sync_origin();
+                self.record_sync_origin(None);
             }
         }
         if self.all_copies().any(|copy| copy.has_data()) {
@@ -153,12 +156,15 @@ impl Facts {
     }
 
     /// Remembers the master's lineage, offset and term at the start of a full sync. The local copy
-    /// is ranked by them while it loads (rule 2.2).
-    pub(crate) fn record_sync_origin(&mut self) {
+    /// is ranked by them while it loads (rule 2.2). `ordered` is the address that Redis is told to
+    /// replicate from; otherwise the sync is from the master.
+    pub(crate) fn record_sync_origin(&mut self, ordered: Option<RedisAddr>) {
         if let Some(master) = self.role.last_master() {
             let offset = self.reported_master_offset().map_or(0, |(offset, _)| offset);
             let term = self.term_of(master.run_id);
-            self.local.sync_origin = Some(SyncOrigin { lineage: master.lineage, offset, term });
+            let origin = SyncOrigin { lineage: master.lineage, offset, term };
+            self.local.next_origin = Some((ordered.unwrap_or(master.addr), origin));
+            self.local.adopt_origin(self.local.info().and_then(|info| info.upstream));
         }
     }
 
@@ -315,6 +321,8 @@ impl LocalRedis {
             *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
         }
         self.fault = None;
+        // Until the link is up, a copy that has become complete stems from the earlier master.
+        self.adopt_origin(info.upstream.filter(|_| info.link_up));
         self.deposed &= info.role == RedisRole::Master;
         let is_unchanged = |previous: &ReplicationInfo| {
             previous.upstream == info.upstream && previous.offset == info.offset
@@ -356,6 +364,7 @@ impl LocalRedis {
         if loaded && copy_state(&info) == CopyState::Complete {
             self.lineage = self.sync_origin.map(|origin| origin.lineage);
         }
+        self.adopt_origin(info.upstream);
         // After an aborted import or restore, Redis keeps that data until the master's has arrived.
         // With the lowest term of the hive's lineage, it ranks below every real copy (rule 2.11).
         let was_loading =
@@ -468,6 +477,12 @@ impl LocalRedis {
     /// The Redis process has ended, and its data is gone.
     pub(crate) fn record_gone(&mut self) {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
+    }
+
+    fn adopt_origin(&mut self, upstream: Option<RedisAddr>) {
+        if let Some((_, origin)) = self.next_origin.take_if(|(from, _)| Some(*from) == upstream) {
+            self.sync_origin = Some(origin);
+        }
     }
 
     /// Adds the master's term to the record of what the master had when the full sync began. The

@@ -139,8 +139,8 @@ impl Election {
     pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
         let Some(run_id) = self.facts.local.run_id() else { return };
         let id = self.facts.orders.record_sent(order, self.facts.now());
-        if let RedisOrder::Follow(_) = order {
-            self.facts.record_sync_origin();
+        if let RedisOrder::Follow(from) = order {
+            self.facts.record_sync_origin(Some(from));
             self.facts.step_downs.prefer(None);
             self.facts.volume.plan_promotion(None);
             self.facts.local.allow_replacement(self.facts.master().map(|master| master.run_id));

@@ -127,6 +127,27 @@ fn a_node_that_was_suspended_during_a_restore_keeps_its_old_term() {
     });
 }
 
+/// C is told to follow the restored master, but its full sync from the old one ends first.
+#[test]
+fn old_data_that_arrives_after_a_restore_keeps_its_old_term() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
+        w.crash_redis(C);
+        w.start_redis(C);
+        w.expect(SEC, "C copies the old master", |w| w.receivers_of(A) == [C]);
+        w.hosts[C].order_delay = 400 * MS;
+        w.assert_always(5 * SEC, "only restored data has the term of the restore", |w| {
+            let copy = w.running_sidecar(C).election.local_copy().0;
+            let term = copy.filter(|_| !w.hosts[C].redis.is_loading()).and_then(|it| it.term);
+            term.is_none_or(|it| it.restores() == 0) || w.history.is_prefix(data, w.data(C))
+        });
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
 /// C learns late of the handover, and still has a lease for the old master, which stays a master
 /// while its data is rescued.
 #[test]
