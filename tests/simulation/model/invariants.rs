@@ -696,6 +696,7 @@ impl World {
         let has_lost = self.invariants.discarded.contains(&own_data)
             && machine.discardable_run == Some(redis.run_id);
         if !complete
+            || !redis.alive
             || has_lost
             || own_data.keys() == 0
             || self.history.acked_missing_from(own_data, Dataset::EMPTY) == 0
