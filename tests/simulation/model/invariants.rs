@@ -622,7 +622,9 @@ impl World {
         let discardable = self.hosts[host].discardable_run == Some(redis.run_id) || is_abandoned;
         let is_restored = self.is_reported_as_restored(own_data) && !is_abandoned;
         // Without a quorum, each side of a split brain may restore data, and one of them must lose.
-        let may_lose = self.config.quorum <= 1 && self.is_loaded_apart(own_data, other_data);
+        // A node of the first release that returns ranks by offset, and so do all others then.
+        let may_lose = self.config.quorum <= 1 && self.is_loaded_apart(own_data, other_data)
+            || self.hosts.iter().any(|it| it.old_version && it.sidecar.is_some());
         if self.replaces(own_data, other_data) && is_restored && !may_lose {
             return self.record_violation("INV-48", host, || {
                 format!("restored data wiped by {host_name}")
