@@ -595,7 +595,7 @@ impl World {
         let lacks_old_writes = old.is_some_and(|old| {
             self.history.lineage(old) == self.history.lineage(data)
                 && !self.history.is_prefix(old, data)
-                && last.is_some_and(|it| !it.0.borrow().is_forced)
+                && last.is_some_and(|it| !it.0.borrow().is_forced && !it.has_failed())
         });
         let is_durable = self.config.sync_replicas > 0 && !self.people.gave_up_writes;
         let later = &self.operations.replacements[number..];
