@@ -420,8 +420,8 @@ impl World {
             has_moved |= w.hosts[master].redis.alive
                 && !w.is_master(master)
                 && followed.any(|successor| w.is_master(successor));
-            // A throttled successor may take over only after the exit.
-            has_moved |= throttled > 0 && w.has_handed_over(host);
+            // A successor that is throttled, or inherits no lease, may lead only after the exit.
+            has_moved |= w.has_handed_over(host);
             w.hosts[host].sidecar.is_none()
         });
         if !has_exited {
