@@ -39,7 +39,9 @@ impl Facts {
             }
             self.role.advance_master_term();
         }
+        // The Redis at that address may have become the master again, with other data.
         if self.local.is_replica_of(leadership.master.addr)
+            && self.local.info().is_some_and(|info| info.replid == leadership.master.replid)
             && let Some(term) = self.term_as_master(leadership.master.run_id)
             && term.epoch == leadership.epoch
             && let Some((offset, at)) = self.reported_master_offset()

@@ -46,6 +46,12 @@ fn assert_result_is_true(w: &mut World, restore: &Operation, file: Dataset) {
     assert_eq!(w.history.is_prefix(file, data), result.is_ok(), "{result:?}");
 }
 
+/// The number of restores in the term that this node reports for its copy.
+fn restores_of(w: &World, host: usize) -> u8 {
+    let copy = w.running_sidecar(host).election.local_copy().0;
+    copy.and_then(|it| it.term).map_or(0, |term| term.restores())
+}
+
 fn slow_restores(config: &mut SimConfig) {
     config.transfer_time = (300 * MS, 600 * MS);
     config.load_time = (300 * MS, 600 * MS);
@@ -139,11 +145,30 @@ fn old_data_that_arrives_after_a_restore_keeps_its_old_term() {
         w.expect(SEC, "C copies the old master", |w| w.receivers_of(A) == [C]);
         w.hosts[C].order_delay = 400 * MS;
         w.assert_always(5 * SEC, "only restored data has the term of the restore", |w| {
-            let copy = w.running_sidecar(C).election.local_copy().0;
-            let term = copy.filter(|_| !w.hosts[C].redis.is_loading()).and_then(|it| it.term);
-            term.is_none_or(|it| it.restores() == 0) || w.history.is_prefix(data, w.data(C))
+            restores_of(w, C) == 0
+                || w.hosts[C].redis.is_loading()
+                || w.history.is_prefix(data, w.data(C))
         });
         assert_eq!(w.expect_result(&restore), Ok(()));
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
+/// The last `INFO` of C shows a link to A, which is the master again, at a lower offset.
+#[test]
+fn a_replica_that_hangs_through_two_restores_keeps_its_old_term() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 500);
+        let (first, _) = w.restore(B, 3);
+        w.expect(5 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
+        w.freeze_redis(C, 60 * SEC);
+        assert_eq!(w.expect_result(&first), Ok(()));
+        w.expect_in_sync(A);
+        let (second, data) = w.restore(A, 5);
+        assert_eq!(w.expect_result(&second), Ok(()));
+        w.assert_always(2 * SEC, "C has not the term of a restore", |w| restores_of(w, C) == 0);
+        w.thaw_redis(C);
         w.assert_converges_to(15 * SEC, data);
     });
 }
