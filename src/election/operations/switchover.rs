@@ -407,6 +407,10 @@ impl Election {
         let switchover = self.role.switchover_mut()?;
         let offset = switchover.order_result.as_ref()?.as_ref().ok()?.offset;
         if switchover.is_for_restore() {
+            if self.facts.peer_copy(switchover.successor).is_some_and(|it| it.info.is_attached()) {
+                let reason = String::from("it has given up the restored data");
+                return self.roll_back_switchover(reason, false);
+            }
             // With `--sync-replicas` the transfer waits until the members have stored the epoch.
             // The result stays, so that the next tick tries again.
             return self.transfer_leadership();

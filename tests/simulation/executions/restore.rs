@@ -173,6 +173,27 @@ fn a_replica_that_hangs_through_two_restores_keeps_its_old_term() {
     });
 }
 
+/// B misses the request to hold its clients, and copies the old data while the leader waits for it.
+#[test]
+fn a_restore_that_is_ended_during_its_switchover_loses_no_write() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
+        w.set_path(A, B, Ports::Peer, PathState::Dropped);
+        w.expect(SEC, "B is detached", |w| w.is_detached(B));
+        w.run_up_to(20 * MS);
+        restore.cancel();
+        w.run_for(100 * MS);
+        w.heal_network();
+        w.assert_always(500 * MS, "the master moves only for the file", |w| {
+            w.is_master(A) || w.history.is_prefix(data, w.data(B))
+        });
+        assert_result_is_true(w, &restore, data);
+    });
+}
+
 /// C learns late of the handover, and still has a lease for the old master, which stays a master
 /// while its data is rescued.
 #[test]
