@@ -1,8 +1,10 @@
 //! `redis-hive import`: finds the node that imports the data of another Redis server, sends it the
 //! request, and shows the progress. Only the step `dump` needs no node.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,8 +18,9 @@ use hive_dataset::import::{
 use hive_http::client;
 use hive_redis::rdb::ExportEvent;
 use hive_secrets::file_encoding::TextSource;
+use hive_status::Status;
 use secrecy::{ExposeSecret, SecretString};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use super::args::{ImportArgs, ImportStep};
@@ -30,6 +33,8 @@ use super::terminal::{
 };
 
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the search for the importing node waits for peers that the asked node does not hear.
+const UNHEARD_PEERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many nodes a request is sent to at most. The first node redirects it to the replica that
 /// will import. Further redirects only happen if the master changes meanwhile.
 const MAX_IMPORT_REDIRECTS: usize = 3;
@@ -41,8 +46,14 @@ const PEM_PREFIX: &[u8] = b"-----BEGIN ";
 /// of its Sentinel. Further lines are comments of the CA file.
 const PASSWORD_LINES_BEFORE_CA: usize = 2;
 
-/// The HTTP address of a node, and the status of its import.
-type NodeImportStatus = (String, ImportStatus);
+/// The result of the search for the importing node.
+struct FoundImport {
+    /// The HTTP address of the node.
+    addr: String,
+    import: ImportStatus,
+    /// The nodes that have not answered. If `import` does not run, one of them may run another.
+    unasked: BTreeSet<IpAddr>,
+}
 
 pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
@@ -126,7 +137,8 @@ async fn start_import(
         })
         .to_string(),
     );
-    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    let FoundImport { addr, import, .. } =
+        find_importing_node(&args.change.hive.http, secret).await?;
     let (addr, text) = match import.state.is_running() {
         false => {
             let path = node_api::request_path(IMPORT_PATH, &[], &args.change);
@@ -236,10 +248,11 @@ async fn show_import_status(
     args: &ImportArgs,
     secret: Option<&SecretString>,
 ) -> Result<Vec<String>, CommandError> {
-    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    let FoundImport { addr, import, unasked } =
+        find_importing_node(&args.change.hive.http, secret).await?;
     match import.state {
         ImportPhase::Failed | ImportPhase::None => {
-            Err((EXIT_FAILED, describe_import(&addr, &import)))
+            Err((EXIT_FAILED, describe_import(&addr, &import) + &unasked_notice(&unasked)))
         }
         ImportPhase::Following => describe_following(&addr, &import).await,
         _ => Ok(vec![describe_import(&addr, &import)]),
@@ -254,9 +267,10 @@ async fn end_import(
     params: &[(&str, Option<&str>)],
     secret: Option<&SecretString>,
 ) -> Result<Vec<String>, CommandError> {
-    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    let FoundImport { addr, import, unasked } =
+        find_importing_node(&args.change.hive.http, secret).await?;
     if !import.state.is_running() {
-        let mut description = describe_import(&addr, &import);
+        let mut description = describe_import(&addr, &import) + &unasked_notice(&unasked);
         if path == CUTOVER_PATH {
             description.extend(rescued_copy_notice(&addr).await);
         }
@@ -304,31 +318,60 @@ async fn rescued_copy_notice(addr: &str) -> Option<String> {
 }
 
 /// Finds the node that runs or last ran an import, because only that node knows the import's state.
-/// Asks the node at `start_addr`, then its peers, and chooses by `import_relevance`.
+/// A node that has just started does not hear all peers yet, so an incomplete search is repeated.
 async fn find_importing_node(
     start_addr: &str,
     secret: Option<&SecretString>,
-) -> Result<NodeImportStatus, CommandError> {
-    let first_addr = normalize_addr(start_addr);
-    let first_import = fetch_import_status(&first_addr, secret).await?;
-    if first_import.state.is_running() {
-        return Ok((first_addr, first_import));
-    }
-    let status = node_api::fetch_status(&first_addr).await;
-    let peers =
-        status.map(|status| node_api::peer_http_addrs(&first_addr, &status)).unwrap_or_default();
-    let mut best = (first_addr, first_import);
-    for addr in peers.iter().map(ToString::to_string) {
-        // Skip a peer that does not answer, or that runs a version without imports.
-        let Ok(import) = fetch_import_status(&addr, secret).await else { continue };
-        if import_relevance(&import) > import_relevance(&best.1) {
-            best = (addr, import);
+) -> Result<FoundImport, CommandError> {
+    let deadline = Instant::now() + UNHEARD_PEERS_TIMEOUT;
+    loop {
+        let addr = normalize_addr(start_addr);
+        let import = fetch_import_status(&addr, secret).await?;
+        let mut found = FoundImport { addr, import, unasked: BTreeSet::new() };
+        if found.import.state.is_running() {
+            return Ok(found);
         }
-        if best.1.state.is_running() {
+        let Some(status) = node_api::fetch_status(&found.addr).await else { return Ok(found) };
+        ask_peers(&mut found, &status, secret).await;
+        let is_complete = found.unasked.is_empty() && !status.peers.is_empty();
+        if found.import.state.is_running() || is_complete || Instant::now() >= deadline {
+            return Ok(found);
+        }
+        sleep(node_api::STATUS_POLL_INTERVAL).await;
+    }
+}
+
+/// Asks the reachable peers in `status`, and chooses by `import_relevance`. Other addresses are not
+/// asked, because they may belong to a stranger, who must not get the secret.
+async fn ask_peers(found: &mut FoundImport, status: &Status, secret: Option<&SecretString>) {
+    let listed = status.peers.iter().filter(|peer| peer.listed).map(|peer| peer.addr.ip());
+    let in_dns = status.dns.iter().flat_map(|dns| dns.addresses.iter().copied());
+    found.unasked = listed.chain(in_dns).filter(|ip| *ip != status.node).collect();
+    for peer in node_api::peer_http_addrs(&found.addr, status) {
+        match fetch_import_status(&peer.to_string(), secret).await {
+            Err((EXIT_UNAVAILABLE, _)) => continue,
+            Ok(import) if import_relevance(&import) > import_relevance(&found.import) => {
+                (found.addr, found.import) = (peer.to_string(), import);
+            }
+            // Another error is the answer of a version without imports.
+            _ => {}
+        }
+        found.unasked.remove(&peer.ip());
+        if found.import.state.is_running() {
             break;
         }
     }
-    Ok(best)
+}
+
+/// Continues the statement that no import runs.
+fn unasked_notice(unasked: &BTreeSet<IpAddr>) -> String {
+    let nodes: Vec<_> = unasked.iter().map(ToString::to_string).collect();
+    match nodes.join(", ").as_str() {
+        "" => String::new(),
+        nodes => format!(
+            ". But {nodes} could not be asked: if an import runs there, name that node with --http"
+        ),
+    }
 }
 
 /// Ranks the status of an import: a running import first, then a standby site that waits for its

@@ -625,6 +625,36 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
 
 // --- A part of the hive dies ---
 
+/// Only the importing node knows of its import. A node that has just started does not hear that
+/// node yet, and nobody hears a frozen one.
+#[test]
+fn an_import_is_not_denied_while_its_node_is_not_heard() {
+    let Some(mut hive) = hive_with_rescue_dir(3) else { return };
+    let master = hive.wait_until_stable().master;
+    let old = OldServer::start(&hive, &[]);
+    old.fill(10);
+    assert_succeeds(start_command(&hive, &old.url(), &[]));
+    let importing_host = wait_until_following(&mut hive);
+    let other = 6 - master - importing_host;
+    hive.kill(other, NodePart::Sidecar);
+    // By now the importing node dials the address only a few times a second.
+    wait_for_status(&hive, importing_host, "a peer has been silent for a second", |status| {
+        status.peers.iter().any(|peer| peer.last_heard_ms > Some(1_000))
+    });
+    hive.restart(other, NodePart::Sidecar);
+    let first_answer = wait::until("the node answers", || {
+        let output = run_to_end(import_command(&hive, other, &["status"]));
+        Some(output.unwrapped()).filter(|text| !text.contains("cannot reach"))
+    });
+    assert!(first_answer.contains("follows its writes"), "{first_answer}");
+
+    hive.freeze(importing_host, NodePart::Sidecar);
+    let output = run_to_end(import_command(&hive, master, &["cutover"]));
+    let (text, frozen) = (output.unwrapped(), hive.http_addr(importing_host).ip().to_string());
+    assert_eq!(output.code, Some(1), "{text}");
+    assert!(text.contains(&frozen) && text.contains("could not be asked"), "{text}");
+}
+
 /// The importing Redis dies in a first import, and the master in a second one.
 #[test]
 #[ignore = "a part of `tests/run all`"]
