@@ -158,6 +158,10 @@ fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
         cluster.shrink_to_three();
     }
     cluster.assert_undisturbed(writer);
+    // The first writer may not have used a slot of the last batch, and then still has the old table.
+    let writer = cluster.start_writer("later");
+    cluster.remove_fourth_shard();
+    cluster.assert_undisturbed(writer);
     let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap()]);
     assert_eq!(code, 0, "{output}");
 }

@@ -208,13 +208,13 @@ impl Cluster {
         assert_eq!(status.shards.iter().map(|it| it.slots).collect::<Vec<_>>(), [4096; 4]);
     }
 
+    /// Moves all slots away from the fourth shard. Its nodes keep running.
     pub fn shrink_to_three(&mut self) {
         let (code, output) = self.run(0, &["cluster", "check-drained", "3"]);
         assert!(code == 1 && output.contains("shard 3 still has 4096 slots"), "{output}");
         self.set_shards(3).expect("a file");
         assert!(self.wait_until_complete().to_string().contains("shard 3 has no slots"));
         assert_eq!(self.run(0, &["cluster", "check-drained", "3"]), (0, String::new()));
-        self.remove_fourth_shard();
     }
 
     pub fn remove_fourth_shard(&mut self) {
