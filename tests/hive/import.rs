@@ -625,8 +625,8 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
 
 // --- A part of the hive dies ---
 
-/// Only the importing node knows of its import. A node that has just started does not hear that
-/// node yet, and nobody hears a frozen one.
+/// Only the importing node knows of its import. The commands must find it through a node that has
+/// just started, and must name it if it is frozen.
 #[test]
 fn an_import_is_not_denied_while_its_node_is_not_heard() {
     let Some(mut hive) = hive_with_rescue_dir(3) else { return };
