@@ -114,7 +114,7 @@ spec:
               readOnly: true
       containers:
         - name: hive
-          image: redis-hive:0.3.0
+          image: redis-hive:0.4.0
           imagePullPolicy: IfNotPresent
           args: [run]
           envFrom:
