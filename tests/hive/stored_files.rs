@@ -18,7 +18,7 @@ use crate::helpers::volumes::{
 };
 
 /// The releases that have volumes.
-const RELEASES: [&str; 2] = ["e7f5303d", "5962851e"];
+const RELEASES: [&str; 3] = ["e7f5303d", "5962851e", "f4eac048"];
 const NAME_FLAG: &str = "--name=shop";
 const KEY_COUNT: usize = 20;
 

@@ -15,7 +15,7 @@ use hive_test_support::agreement::Agreement;
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys, write_replicated};
-use hive_test_support::process::{combined_output, exe};
+use hive_test_support::process::{combined_output, exe, run_for_stdout};
 use hive_test_support::releases::released_exe;
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
@@ -92,14 +92,15 @@ fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
     keys.extend(write_as_shop(&mut hive, "shop:without"));
 
     for (program, prefix) in [(exe(), "shop:upgraded"), (released.clone(), "shop:rolled-back")] {
+        let version = run_for_stdout(Command::new(&program).arg("--version"), b"");
         restart_all_as(&mut hive, &program, &[1, 2, 3]);
         keys.extend(write_as_shop(&mut hive, prefix));
         assert_all_have_keys(&mut hive, 1, &keys);
         for host in 1..=3 {
             assert_eq!(read_users(&hive, host), users, "{prefix}");
-            // The release must read a record with this line, and must not leave the line behind.
-            wait::until(&format!("{prefix}: only this version says that a copy counts"), || {
-                recorded(&hive, host, "counts-until").is_some() == (program == exe())
+            // Version 0.2.0 must read a record with this line, and must not leave the line behind.
+            wait::until(&format!("{prefix}: only later versions say that a copy counts"), || {
+                recorded(&hive, host, "counts-until").is_some() != version.contains("0.2.0")
             });
             assert!(!hive.sidecar_log(host).contains("record_void"), "{prefix}");
         }

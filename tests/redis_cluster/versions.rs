@@ -16,7 +16,7 @@ use hive_test_support::wait;
 use crate::harness::{Cluster, VOLUMES, options, options_with_default_limits};
 
 /// The releases that have Redis Cluster.
-const RELEASES: [&str; 1] = ["5962851e"];
+const RELEASES: [&str; 2] = ["5962851e", "f4eac048"];
 const KEY_COUNT: usize = 60;
 
 /// Three shards of two nodes on the server that has written the stored files.
@@ -107,12 +107,12 @@ fn the_released_version_and_this_one_form_one_cluster() {
     cluster.assert_has(&keys);
 }
 
-/// A rollback and an upgrade, each with a total outage.
+/// A rollback to the release that keeps no record and an upgrade, each with a total outage.
 #[test]
-#[ignore = "needs the latest release: a part of `tests/run all`"]
+#[ignore = "needs 5962851e: a part of `tests/run all`"]
 fn a_record_is_void_once_the_release_has_used_the_volume() {
     let Some((released, options)) =
-        find_release(LATEST_RELEASE).zip(options_with_default_limits(&[VOLUMES]))
+        find_release("5962851e").zip(options_with_default_limits(&[VOLUMES]))
     else {
         return;
     };
