@@ -523,7 +523,7 @@ string_enum! {
 }
 
 /// The sender's copy has every write that came before a marker of the receiver. Since protocol 1.6.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MarkerAck {
     /// The incarnation of the node that sent the marker and receives this acknowledgement.
     pub to: Incarnation,
@@ -532,4 +532,7 @@ pub struct MarkerAck {
     pub number: u64,
     /// Set only by the master's own node: how many other copies a write needs.
     pub required_copies: Option<u32>,
+    /// The members for which `required_copies` was lowered, because they have lost their copies
+    /// (`--sync-mode preferred`). Since protocol 1.12; empty from an older node.
+    pub lost_members: Vec<String>,
 }

@@ -28,7 +28,7 @@ pub const MAGIC: u16 = 0x5248;
 /// The major version of the protocol. Nodes with different major versions do not communicate.
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
-pub const PROTOCOL_MINOR: u16 = 11;
+pub const PROTOCOL_MINOR: u16 = 12;
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
@@ -233,6 +233,7 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.9 | `backup_offer`, the rankings (also in vote requests), `summary_replid2s`, `last_write`, `handover`, `volume` |
 /// | 1.10 | `data_set` |
 /// | 1.11 | `counts_stored_copies`, `started_from` |
+/// | 1.12 | none, but `lost_members` in marker acknowledgements |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
@@ -257,6 +258,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1 + 1],
         (kind::VOTE_REQUEST, ..=8) => &[0; 1],
         (kind::VOTE, ..=3) => &[0; 1],
+        (kind::MARKER_ACK, ..=11) => &[0; 8],
         _ => &[],
     }
 }
@@ -607,9 +609,13 @@ wire!(
     WireSwitchoverResponse is SwitchoverResponse { epoch: u64, result: u8, reason: String }
 );
 
-wire!(
-    WireMarkerAck is MarkerAck { to: u64, epoch: u64, number: u64, required_copies: Option<u32> }
-);
+wire!(WireMarkerAck is MarkerAck {
+    to: u64,
+    epoch: u64,
+    number: u64,
+    required_copies: Option<u32>,
+    lost_members: BoundedList<String, MAX_MEMBERS>,
+});
 
 wire!(WireVersion is Version { major: u16, minor: u16, patch: u16 });
 

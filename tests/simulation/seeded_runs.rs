@@ -105,6 +105,7 @@ const ONCE_FAILED: &[(&str, &[u64])] = &[
     ("changes", &[9000030]),
     ("pauses", &[1025, 1360, 2489]),
     ("volumes", &[1127, 1174]),
+    ("durable-volumes", &[66100154]),
 ];
 
 #[test]

@@ -108,6 +108,7 @@ impl AnnotatingReader<'_> {
                 epoch: self.epoch("epoch")?,
                 number: self.u64("number")?,
                 required_copies: self.option("required_copies", Self::u32)?,
+                lost_members: self.list("lost_members", 64, Self::text)?,
             }),
             _ => return Err("kind".into()),
         })

@@ -84,7 +84,7 @@ impl Election {
         if ack.to != self.facts.settings.incarnation || !self.facts.is_data_member(&name) {
             return;
         }
-        if let Some(number) = self.marker_acks.add(name, &ack) {
+        if let Some(number) = self.marker_acks.add(name, ack) {
             self.actions.push(Action::MarkerConfirmed(number));
         }
     }

@@ -81,20 +81,12 @@ struct LostCopy {
 /// The acknowledgements of this node's markers.
 #[derive(Debug, Default)]
 pub(crate) struct MarkerAcks {
-    members: BTreeMap<String, MemberAck>,
+    /// The newest acknowledgement of each member.
+    members: BTreeMap<String, MarkerAck>,
     /// The newest marker that enough copies have.
     confirmed: u64,
     /// The master whose replies the proxies were last told to hold.
     awaited_master: Option<Option<(Epoch, RunId)>>,
-}
-
-/// The newest marker that one member has acknowledged.
-#[derive(Clone, Copy, Debug)]
-struct MemberAck {
-    epoch: Epoch,
-    number: u64,
-    /// Set only by the master's own node: how many other copies a write needs.
-    required_copies: Option<u32>,
 }
 
 /// A data member that takes part in beginning an epoch.
@@ -141,7 +133,10 @@ impl SyncReplicas {
             false if self.may_ack_as_replica(facts, &leadership, replid) || always => None,
             false => return None,
         };
-        Some(MarkerAck { to: incarnation, epoch, number, required_copies })
+        let is_lowered = required_copies.is_some_and(|it| it < self.required_copies);
+        let lost = self.lost_members(facts, epoch).filter(|_| is_lowered);
+        let lost_members = lost.map(String::from).collect();
+        Some(MarkerAck { to: incarnation, epoch, number, required_copies, lost_members })
     }
 
     /// On the master's node: how many other copies a write needs. `None` if this node must not
@@ -182,12 +177,15 @@ impl SyncReplicas {
         if self.has_only_copy(facts) {
             return 0;
         }
-        // With `--sync-mode preferred`, lost copies are not waited for. A copy that may count again
-        // in this epoch is waited for, even if its node last reported it as lost.
-        let lost =
-            facts.other_data_members().filter(|name| self.is_copy_lost(name, leadership.epoch));
-        let others = facts.data_member_count().saturating_sub(1 + lost.count());
+        let lost = self.lost_members(facts, leadership.epoch).count();
+        let others = facts.data_member_count().saturating_sub(1 + lost);
         required_copies.min(u32::try_from(others).unwrap_or(u32::MAX))
+    }
+
+    /// The members for which replies do not wait with `--sync-mode preferred`. A copy that may count
+    /// again in this epoch is waited for, even if its node last reported it as lost.
+    fn lost_members<'a>(&'a self, facts: &'a Facts, epoch: Epoch) -> impl Iterator<Item = &'a str> {
+        facts.other_data_members().filter(move |name| self.is_copy_lost(name, epoch))
     }
 
     // --- Which copies count ---
@@ -966,17 +964,19 @@ impl SyncReplicas {
 impl MarkerAcks {
     /// Records a member's acknowledgement. Returns the newest marker that the master and enough
     /// other copies have, if that number has grown.
-    pub(crate) fn add(&mut self, name: String, ack: &MarkerAck) -> Option<u64> {
-        let MarkerAck { epoch, number, required_copies, .. } = *ack;
-        let previous = self.members.get(&name).filter(|previous| previous.epoch >= epoch);
-        if previous.is_none_or(|previous| previous.epoch == epoch && previous.number < number) {
-            self.members.insert(name, MemberAck { epoch, number, required_copies });
+    pub(crate) fn add(&mut self, name: String, ack: MarkerAck) -> Option<u64> {
+        let MarkerAck { epoch, number, .. } = ack;
+        if self.members.get(&name).is_none_or(|it| (it.epoch, it.number) < (epoch, number)) {
+            self.members.insert(name, ack);
         }
-        let all = self.members.values().filter(|it| it.epoch == epoch);
-        let (masters, others): (Vec<&MemberAck>, Vec<&MemberAck>) =
-            all.partition(|it| it.required_copies.is_some());
-        let master = masters.first()?;
-        let mut others: Vec<u64> = others.into_iter().map(|it| it.number).collect();
+        let all = self.members.iter().filter(|(_, it)| it.epoch == epoch);
+        let (_, master) = all.clone().find(|(_, it)| it.required_copies.is_some())?;
+        // The master waits for fewer copies because these members have lost theirs. What they had
+        // acknowledged before must not stand in for a member that still has to confirm.
+        let others = all.filter(|(name, it)| {
+            it.required_copies.is_none() && !master.lost_members.contains(name)
+        });
+        let mut others: Vec<u64> = others.map(|(_, it)| it.number).collect();
         others.sort_unstable_by(|a, b| b.cmp(a));
         let copies = match master.required_copies.unwrap_or(0).checked_sub(1) {
             None => u64::MAX,
@@ -1077,20 +1077,26 @@ mod tests {
     fn a_marker_counts_when_the_master_and_enough_copies_have_it() {
         let ack = |epoch, number, required_copies| {
             let epoch = Epoch(epoch);
-            MarkerAck { to: Incarnation(1), epoch, number, required_copies }
+            MarkerAck {
+                to: Incarnation(1),
+                epoch,
+                number,
+                required_copies,
+                lost_members: [].into(),
+            }
         };
         let mut acks = MarkerAcks::default();
-        assert_eq!(acks.add("b".into(), &ack(1, 7, None)), None);
-        assert_eq!(acks.add("a".into(), &ack(1, 9, Some(1))), Some(7));
-        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), Some(8));
-        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), None, "a marker is confirmed once");
+        assert_eq!(acks.add("b".into(), ack(1, 7, None)), None);
+        assert_eq!(acks.add("a".into(), ack(1, 9, Some(1))), Some(7));
+        assert_eq!(acks.add("c".into(), ack(1, 8, None)), Some(8));
+        assert_eq!(acks.add("c".into(), ack(1, 8, None)), None, "a marker is confirmed once");
         assert_eq!(
-            acks.add("c".into(), &ack(2, 9, None)),
+            acks.add("c".into(), ack(2, 9, None)),
             None,
             "acknowledgements of different epochs do not add up"
         );
         assert_eq!(
-            acks.add("a".into(), &ack(2, 10, Some(0))),
+            acks.add("a".into(), ack(2, 10, Some(0))),
             Some(10),
             "the master alone is enough with K = 0"
         );

@@ -1,6 +1,6 @@
 //! The codec with random frames and random bytes, compared with a second decoder.
 
-use hive_election::frame::{Heartbeat, Held, SwitchoverResponse};
+use hive_election::frame::{Heartbeat, Held, MarkerAck, SwitchoverResponse};
 use hive_election::*;
 use hive_peer::codec;
 use hive_peer::codec::{CodecError, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
@@ -286,4 +286,15 @@ fn an_ipv4_mapped_address_is_read_as_ipv4() {
     frame.node = NodeId { ip: "::ffff:10.0.0.1".parse().unwrap(), port: 6390 };
     let read = codec::decode_frame(&codec::encode(&frame)).expect("a valid frame");
     assert_eq!(read.node, NodeId::new("10.0.0.1".parse().unwrap(), 6390));
+}
+
+#[test]
+fn an_acknowledgement_of_protocol_1_11_names_no_lost_members() {
+    let (to, epoch, required_copies) = (Incarnation(22), Epoch(7), Some(1));
+    let ack = MarkerAck { to, epoch, number: 1234, required_copies, lost_members: Vec::new() };
+    let node = NodeId::new([10, 42, 0, 1].into(), 6390);
+    let frame = Frame { node, incarnation: to, seq: 1, message: Message::MarkerAck(ack) };
+    let bytes = codec::encode(&frame);
+    let old = &bytes[HEADER_LEN..bytes.len() - 8];
+    assert_eq!(codec::decode_body(bytes[3], old, 11), Ok(Some(frame)));
 }

@@ -106,6 +106,7 @@ pub fn golden_frames() -> Vec<(&'static str, Frame)> {
                 epoch: Epoch(7),
                 number: 1234,
                 required_copies: Some(1),
+                lost_members: vec!["redis-2".into()],
             }),
         ),
     ];

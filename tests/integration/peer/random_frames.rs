@@ -76,6 +76,7 @@ impl FrameGenerator {
                 epoch,
                 number: self.u64(),
                 required_copies: self.option(Self::u32),
+                lost_members: self.list(8, Self::text),
             }),
             _ => Message::SwitchoverRequest(SwitchoverRequest {
                 epoch,

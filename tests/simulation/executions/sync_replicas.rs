@@ -5,7 +5,7 @@ use hive_election::frame::MarkerAck;
 use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, ReplicationFault};
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, run_scenario};
-use hive_simulation::world::{MS, SEC, World};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two_sync_replicas};
 
@@ -23,6 +23,33 @@ fn is_write_acked(w: &mut World, host: usize) -> bool {
         w.run_for(30 * MS);
     }
     w.history.acknowledged() > before
+}
+
+/// In the mode `preferred`, writes wait for both replicas. One confirms them and then loses its copy,
+/// so the master waits for one replica only. That has to be the other one, which may lead alone.
+#[test]
+fn a_confirmation_ends_with_the_copy_that_gave_it() {
+    let configure = |config: &mut SimConfig| {
+        preferred_sync_mode(config);
+        config.sync_replicas = 2;
+    };
+    run_scenario(3, configure, |w| {
+        w.start_sync_hive();
+        let [leader, frozen, restarted] = leader_first(w, [A, B, C]);
+        w.write_some(leader, 10);
+        w.freeze_redis(frozen, 2 * SEC);
+        assert!(!is_write_acked(w, leader));
+        w.block_redis_port(restarted, leader, PathState::Dropped);
+        w.crash_redis(restarted);
+        w.start_redis(restarted);
+        w.expect(SEC, "the leader knows of the loss", |w| {
+            w.sync_seen_by(leader).required_copies == 1
+        });
+        assert!(!is_write_acked(w, leader), "only the master has these writes");
+        w.power_off(leader);
+        expect_leader_among(w, frozen, restarted);
+        w.assert_converges_without_loss(10 * SEC);
+    });
 }
 
 /// In the mode `preferred`, one of two data nodes stops, and the leader acknowledges writes alone.
@@ -491,7 +518,9 @@ fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
         let epoch = sidecar.observed.leadership.expect("the leader has a leadership").epoch;
         let (node, incarnation, number) =
             (sidecar.me, sidecar.incarnation, sidecar.heartbeat_seq + 1_000);
-        let message = Message::MarkerAck(MarkerAck { to, epoch, number: 0, required_copies: None });
+        let (required_copies, lost_members) = (None, Vec::new());
+        let ack = MarkerAck { to, epoch, number: 0, required_copies, lost_members };
+        let message = Message::MarkerAck(ack);
         let frame = Box::new(Frame { node, incarnation, seq: number, message });
         w.deliver(voter, generation, Input::Frame(frame));
         w.crash_sidecar(leader);
