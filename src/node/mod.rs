@@ -17,7 +17,6 @@
 //! | `problem_log` | a log line for each problem that begins or ends |
 //! | `journal` | turns the election's events into log lines, journal entries and counters |
 
-mod awaited_disks;
 mod event_loop;
 pub mod http_routes;
 mod journal;
@@ -34,7 +33,6 @@ mod shutdown;
 mod start;
 mod status;
 mod status_snapshot;
-mod stored_copies;
 
 use event_loop::Node;
 use hive_config::Config;

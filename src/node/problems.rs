@@ -1,11 +1,10 @@
-//! Finds the problems that `/status` lists. Nodes that reach all other nodes find the same problems
-//! of the hive.
+//! Finds the problems that `/status` lists: those that only this node can see, such as a setting of
+//! its Redis, and with `hive_status::hive_problems` those of the whole hive.
 //!
-//! A problem that only one node can see, such as a setting of its Redis, travels as a flag in that
-//! node's heartbeats ([`NodeProblems`]), so that every node can name the affected nodes. The texts
-//! and causes of the problems are in `hive_status::problem`.
+//! A problem of this node travels as a flag in its heartbeats ([`NodeProblems`]), so that every node
+//! can name the affected nodes. The texts and causes of the problems are in `hive_status::problem`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -13,29 +12,19 @@ use std::time::{Duration, Instant};
 use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
-    CopyState, DataCopy, ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblem,
-    NodeProblems, PeerState, RedisRole, Version, WaitKind, WriteFacts, WriteObstacle,
+    DataCopy, ElectionStatus, MAX_ADDRESSES, NodeProblem, NodeProblems, PeerState, WriteFacts,
+    WriteObstacle,
 };
 use hive_redis::client::Endpoint;
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
+use hive_status::hive_problems::{
+    HiveRequirements, HiveSettings, format_nodes, has_seen_all_replaced, standby_problem,
+};
 use hive_status::problem::{Code, Problem, Severity};
-use hive_status::{StandbyStatus, format_timestamp};
 
-use super::awaited_disks::{awaited_disks_problem, awaited_members_problem};
 use super::status_snapshot::NodeSnapshot;
-use super::stored_copies::stored_copy_problems;
 
-/// Clocks that differ by this much are reported, because the logs of the nodes become hard to
-/// compare. The delay of a heartbeat is far smaller, and cannot cause a false report.
-const MAX_CLOCK_SKEW_MS: i64 = 1_000;
-/// A replica that lags by more than this is reported, because a failover to it would lose many
-/// writes. Heavy load writes this much in a few seconds.
-const MAX_LAG_MIB: u64 = 64;
 const MIB: u64 = 1 << 20;
-
-/// A dead node that another node has replaced is normally not reported. It is reported anyway while
-/// fewer than this many copies are in sync.
-const MIN_COPIES_IN_SYNC: usize = 3;
 
 /// The default of `min-replicas-max-lag`: the master does not count a replica that is silent for
 /// longer.
@@ -44,42 +33,28 @@ const MAX_REPLICA_SILENCE: Duration = Duration::from_secs(10);
 /// After a full sync nothing is recorded until Redis has rewritten its AOF, so that gets some time.
 const MAX_UNRECORDED_TIME: Duration = Duration::from_secs(10);
 
-/// How many nodes a problem's sentence names before it says "and N more".
-const MAX_NAMED_NODES: usize = 3;
-/// How long a listed address may stay without a first heartbeat before that is reported.
-const UNHEARD_NODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node that has announced its shutdown is reported as missing if it is still listed after this
-/// time. The restart of a machine takes minutes.
-const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
 /// The settings of a node that decide what counts as a problem.
 pub(super) struct ProblemDetector {
     me: IpAddr,
-    /// `--machine-name`; may be empty.
-    machine: String,
-    member_name: String,
-    requirements: HiveRequirements,
+    pub hive: HiveSettings,
     /// Other machines can reach the peer port without a secret.
     is_unprotected: bool,
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
 }
 
-/// The settings that determine how many nodes a hive needs.
-#[derive(Clone, Copy)]
-struct HiveRequirements {
-    quorum: u32,
-    /// The number of names in `--members`.
-    members: usize,
-}
-
 impl ProblemDetector {
     pub fn new(me: IpAddr, config: &Config) -> ProblemDetector {
         ProblemDetector {
             me,
-            member_name: config.member_name.clone(),
-            machine: config.place.machine.clone(),
-            requirements: HiveRequirements { quorum: config.quorum, members: config.members.len() },
+            hive: HiveSettings {
+                member_name: config.member_name.clone(),
+                machine: config.place.machine.clone(),
+                requirements: HiveRequirements {
+                    quorum: config.quorum,
+                    members: config.members.len(),
+                },
+            },
             is_unprotected: config.is_open(),
             memory_limit: config.redis_memory_limit,
         }
@@ -113,7 +88,10 @@ impl ProblemDetector {
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
             (
                 NodeProblem::Writes,
-                write_obstacles(snapshot).contains(&WriteObstacle::MasterRefuses(self.me)),
+                snapshot
+                    .view
+                    .write_obstacles(write_facts(snapshot))
+                    .contains(&WriteObstacle::MasterRefuses(self.me)),
             ),
             (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
             (NodeProblem::Rescued, redis_status.volume.iter().any(|it| it.kept().next().is_some())),
@@ -123,7 +101,7 @@ impl ProblemDetector {
         detected
             .collect::<NodeProblems>()
             .with_backup_flags(snapshot.dataset.backup.flags())
-            .with_all_replaced(has_seen_all_replaced(&snapshot.view, self.requirements))
+            .with_all_replaced(has_seen_all_replaced(&snapshot.view, self.hive.requirements))
     }
 
     fn disk_problems(&self, redis_status: &LocalRedisStatus) -> Vec<Problem> {
@@ -140,25 +118,17 @@ impl ProblemDetector {
     ) -> Vec<Problem> {
         let (view, me) = (&snapshot.view, self.me);
         let dataset = &snapshot.dataset;
-        let instances = redis_instances(view, me);
         let standby = dataset.standby.as_ref();
-        let replaced = replaced_nodes(view, self.requirements);
-        let obstacles = write_obstacles(snapshot).into_iter();
-        let mut problems: Vec<Problem> =
-            obstacles.filter_map(|it| write_problem(it, view, standby.is_some())).collect();
-        problems.extend(requested_states(view));
-        problems.extend(waiting_problem(view, me));
-        let fsync_always = snapshot.redis.volume.as_ref().is_some_and(|it| it.fsync_always);
-        problems.extend(awaited_disks_problem(view, &self.member_name, fsync_always));
-        problems.extend(awaited_members_problem(view));
-        problems.extend(unrecorded_voters_problem(view).filter(|_| fsync_always));
+        let mut problems =
+            self.hive.problems(view, write_facts(snapshot), own_problems, standby.is_some());
         problems.extend(queued_sync_problem(view, &snapshot.redis));
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
         problems.extend(self.disk_problems(&snapshot.redis));
-        let disk = snapshot.redis.volume.as_ref();
-        problems.extend(stored_copy_problems(view, disk, (me, &self.member_name)));
+        let kept = snapshot.redis.volume.iter().flat_map(VolumeStatus::kept);
+        problems
+            .extend(kept.map(|it| Problem::new(Code::RescuedWrites, &[&me, it]).with_nodes([me])));
         problems.extend(peer_login_problem(view, &snapshot.redis));
         problems.extend(isolation_problem(view, &snapshot.redis, me));
         problems.extend(snapshot.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
@@ -166,195 +136,32 @@ impl ProblemDetector {
         problems.extend(dataset.backup.problem.iter().cloned().map(|it| it.with_nodes([me])));
         problems.extend(dataset.import_problem.iter().chain(&dataset.restore_problem).cloned());
         problems.extend(standby.and_then(|standby| {
-            standby_problem(standby, dataset.standby_lag_reason.as_deref(), &instances)
+            standby_problem(standby, dataset.standby_lag_reason.as_deref(), view)
         }));
-        problems.extend(copy_problems(&instances, view, &replaced, standby.is_some()));
         let refused = snapshot.refused_peers.iter();
         problems.extend(
             refused.map(|(ip, reason)| {
                 Problem::new(Code::PeerRefused, &[ip, reason]).with_nodes([*ip])
             }),
         );
-        problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
-        problems.extend(absent_member_problems(view, self.requirements));
-        let pending = view.sync.filter(|sync| !sync.in_force);
-        problems.extend(pending.map(sync_pending_problem));
-        problems.extend(machine_problems(view, &self.machine, self.requirements));
-        problems.extend(silent_node_problems(view, &replaced));
         problems.extend(address_limit_problem(
             snapshot.dns.iter().flat_map(|service| &service.addresses),
         ));
-        problems.extend(ReportedProblems::new(view, me, own_problems).problems());
-        problems.extend(clock_skew_problem(view, me));
-        problems.extend(version_problems(view, &instances));
         problems
-    }
-
-    /// How many replicas the hive should have, including those of missing nodes.
-    pub fn expected_replicas(&self, view: &ElectionStatus) -> usize {
-        let instances = redis_instances(view, self.me);
-        let present = instances.iter().filter(|instance| !instance.is_importing()).count();
-        (present + missing_copies(view, &replaced_nodes(view, self.requirements))).saturating_sub(1)
     }
 }
 
-fn write_obstacles(snapshot: &NodeSnapshot) -> Vec<WriteObstacle> {
+fn write_facts(snapshot: &NodeSnapshot) -> WriteFacts {
     let (redis, volume) = (&snapshot.redis, snapshot.redis.volume.as_ref());
     let is_refusal = |it: &Problem| matches!(it.code, Code::MemoryFull | Code::MisConf);
     let connected = redis.replica_ack_ages.iter().filter(|(_, age)| *age <= MAX_REPLICA_SILENCE);
-    snapshot.view.write_obstacles(WriteFacts {
+    WriteFacts {
         redis_refuses: redis.problems.iter().any(is_refusal)
             || volume.is_some_and(|volume| volume.write_fails),
         connected_replicas: connected.count() as u32,
         fsyncs_always: volume.is_some_and(|volume| volume.fsync_always),
         unconfirmed_for: snapshot.unconfirmed_for,
-    })
-}
-
-/// The problem that shows an obstacle. A standby site is not meant to accept writes.
-fn write_problem(
-    obstacle: WriteObstacle,
-    view: &ElectionStatus,
-    is_standby: bool,
-) -> Option<Problem> {
-    let me = view.me.ip;
-    Some(match obstacle {
-        WriteObstacle::ClientsRefused | WriteObstacle::TooFewConfirm { .. } if is_standby => {
-            return None;
-        }
-        WriteObstacle::NoLeader => Problem::new(Code::NoLeader, &[]),
-        WriteObstacle::MasterSilent(master) => {
-            Problem::new(Code::MasterSilent, &[&master]).with_nodes([master.ip])
-        }
-        WriteObstacle::ClientsHeld => Problem::new(Code::ClientsHeld, &[&me]),
-        WriteObstacle::ClientsRefused => Problem::new(Code::ClientsRefused, &[&me]),
-        WriteObstacle::NoLease => Problem::new(Code::NoLease, &[&view.quorum]),
-        WriteObstacle::TooFewConfirm { confirming, required } => {
-            Problem::new(Code::WritesWait, &[&confirming, &required])
-        }
-        WriteObstacle::Unconfirmed(waited) => {
-            Problem::new(Code::WritesUnconfirmed, &[&me, &waited.as_secs()])
-        }
-        WriteObstacle::TooFewConnected { connected, required } => {
-            Problem::new(Code::NoReplicas, &[&connected, &required])
-        }
-        WriteObstacle::Unrecorded(nodes) => {
-            let problem = Problem::new(Code::WritesUnrecorded, &[&format_nodes(&nodes)]);
-            problem.with_nodes(nodes.into_iter().filter(|ip| *ip != me).chain([me]))
-        }
-        WriteObstacle::MasterRefuses(ip) => {
-            Problem::new(Code::MasterRefuses, &[&ip]).with_nodes([ip])
-        }
-    })
-}
-
-/// The states that an operator has requested: a stop, a pause, or a move to another hive.
-fn requested_states(view: &ElectionStatus) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    if view.stopping && !view.activity.is_empty() {
-        problems.push(Problem::new(Code::Stopping, &[&view.activity]));
     }
-    if view.taken_over {
-        // A hive whose data another hive has taken over is also paused. That pause is not reported,
-        // or an operator might end it by mistake.
-        problems.push(Problem::new(Code::HandedOver, &[]));
-    } else if view.paused {
-        let until = match view.pause_ends_at {
-            Some(ends_at) => {
-                format_timestamp(ends_at.0).split('.').next().unwrap_or_default().to_owned() + "Z"
-            }
-            None => "`redis-hive resume`".to_owned(),
-        };
-        problems.push(Problem::new(Code::Paused, &[&until]));
-    }
-    problems
-}
-
-/// Reports what this node is waiting for while it has no leader, such as DNS or a quorum.
-fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
-    let reason = &view.wait_reason.text;
-    let code = match view.wait_reason.kind {
-        _ if reason.is_empty() => return None,
-        // `requested_states` reports a pause, and other files the disks.
-        WaitKind::Nothing | WaitKind::Resume | WaitKind::Disks | WaitKind::DataSets => return None,
-        WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
-        WaitKind::Dns => Code::WaitsForDns,
-        WaitKind::Node => Code::WaitsForNode,
-        WaitKind::LocalNode => Code::CannotLead,
-        WaitKind::Quorum => Code::NoQuorum,
-        WaitKind::Copies => Code::NoCopies,
-        WaitKind::LineageConflict => Code::OtherHistory,
-    };
-    Some(Problem::new(code, &[&me, reason]))
-}
-
-fn sync_pending_problem(sync: hive_election::SyncStatus) -> Problem {
-    let wait = sync
-        .activates_in
-        .map(|left| format!("; in {} s at the latest, writes wait for them", left.as_secs()));
-    Problem::new(Code::SyncPending, &[&wait.unwrap_or_default()])
-}
-
-/// Reports each machine whose loss would cost more than the mode allows for the loss of one node.
-fn machine_problems(
-    view: &ElectionStatus,
-    own_machine: &str,
-    requirements: HiveRequirements,
-) -> Vec<Problem> {
-    let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.stopping);
-    let own = (!view.stopping).then_some((own_machine, view.witness));
-    let nodes: Vec<_> = peers.map(|it| (&*it.place.machine, it.witness)).chain(own).collect();
-    let mut machines: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-    for (machine, is_witness) in nodes.iter().filter(|(machine, _)| !machine.is_empty()) {
-        let (voters, copies) = machines.entry(*machine).or_default();
-        (*voters, *copies) = (*voters + 1, *copies + usize::from(!is_witness));
-    }
-    let all_voters = nodes.len().max(requirements.members);
-    let all_copies = nodes.iter().filter(|(_, is_witness)| !is_witness).count();
-    let quorum = requirements.quorum as usize;
-    let shared = machines.into_iter().filter(|(_, (voters, _))| *voters > 1);
-    let problems = shared.filter_map(|(machine, (voters, copies))| {
-        let effect = if copies == all_copies {
-            "takes every copy of the data"
-        } else if quorum > 1 && all_voters - voters < quorum {
-            "leaves no quorum, and stops all writes"
-        } else if view.sync.is_some_and(|sync| copies > sync.replicas as usize) {
-            "can take every copy of an acknowledged write"
-        } else {
-            return None;
-        };
-        Some(Problem::new(Code::SameMachine, &[&voters, &machine, &effect]))
-    });
-    problems.collect()
-}
-
-fn member_problems(members: &MembershipStatus, me: IpAddr) -> Vec<Problem> {
-    let problem_for = |code, (node, name): &(NodeId, String)| {
-        Problem::new(code, &[&node.ip, name]).with_nodes([node.ip])
-    };
-    let duplicates = members.same_name.iter().map(|it| problem_for(Code::MemberTwice, it));
-    let unlisted = members.unlisted.iter().map(|it| problem_for(Code::MemberUnlisted, it));
-    let conflicting = members.conflicting.iter().map(|node| {
-        Problem::new(Code::MembersConflict, &[&node.ip, &me]).with_nodes([node.ip, me])
-    });
-    let pending = members
-        .without_list
-        .iter()
-        .map(|node| Problem::new(Code::MembersPending, &[&node.ip]).with_nodes([node.ip]));
-    duplicates.chain(conflicting).chain(pending).chain(unlisted).collect()
-}
-
-/// Reports each member that is not in reach. Unlike a node without a name, a member is missed also
-/// after a regular stop, because the quorum still counts it.
-fn absent_member_problems(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<Problem> {
-    let absent = view.members.as_ref().map_or(&[][..], |members| &members.absent);
-    let (all, left) = (requirements.members, requirements.members.saturating_sub(absent.len()));
-    let problem_for = |name: &String| {
-        let known = view.peers.iter().filter(|peer| peer.membership.name == *name);
-        let problem = Problem::new(Code::MemberMissing, &[name, &left, &all]);
-        problem.with_nodes(known.map(|peer| peer.node.ip))
-    };
-    absent.iter().map(|member| problem_for(&member.name)).collect()
 }
 
 /// Reports the peers whose Redis refuses this node, although their own sidecars can use it.
@@ -443,107 +250,6 @@ fn address_limit_problem<'a>(listed: impl Iterator<Item = &'a IpAddr>) -> Option
     (listed.len() > MAX_ADDRESSES).then(|| Problem::new(Code::TooManyAddresses, &parts))
 }
 
-/// The local Redis, or the Redis of a reachable node.
-struct RedisInstance {
-    ip: IpAddr,
-    up: bool,
-    copy: Option<DataCopy>,
-}
-
-impl RedisInstance {
-    fn is_in_sync(&self) -> bool {
-        self.up && self.copy.is_some_and(|copy| copy.in_sync)
-    }
-
-    /// Whether this Redis receives data from its sidecar, in an import or a restore.
-    fn is_importing(&self) -> bool {
-        self.up && self.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
-    }
-
-    /// Whether an import or a restore is on its way into this Redis, or follows the old server.
-    fn is_import_moving(&self) -> bool {
-        let is_moving = |it: DataCopy| it.info.link_up || it.info.syncing || it.info.loading;
-        self.is_importing() && self.copy.is_some_and(is_moving)
-    }
-
-    /// Whether this Redis has finished its full sync, and receives every write.
-    fn is_linked(&self) -> bool {
-        self.up && self.copy.is_some_and(|copy| copy.info.link_up)
-    }
-}
-
-/// The local Redis, and those of the reachable nodes that are not stopping, sorted by address.
-fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
-    let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness && !peer.stopping);
-    // The election calls a master without keys empty until its first replica connects. But the
-    // master cannot lack any data.
-    let master = view.leadership.map(|it| (it.master.run_id, RedisRole::Master));
-    let instance = |ip, up, copy: Option<DataCopy>| {
-        let is_master = |it: DataCopy| master == Some((it.info.run_id, it.info.role));
-        let copy = copy.map(|it| DataCopy { in_sync: it.in_sync || is_master(it), ..it });
-        RedisInstance { ip, up, copy }
-    };
-    let peers = peers.map(|it| instance(it.node.ip, it.redis_responsive, it.copy));
-    let local = instance(me, view.redis_responsive, view.copy);
-    let mut instances: Vec<RedisInstance> = peers.chain((!view.witness).then_some(local)).collect();
-    instances.sort_by_key(|instance| instance.ip);
-    instances
-}
-
-/// Reports each Redis that is silent, out of sync or lagging, and reports if too few copies are in
-/// sync. Without a leader no copy can be in sync, so only silence is reported. On a standby site
-/// the number of copies is not checked, because the primary site has the data. A replica that
-/// imports is out of sync on purpose.
-fn copy_problems(
-    instances: &[RedisInstance],
-    view: &ElectionStatus,
-    replaced: &[NodeId],
-    is_standby: bool,
-) -> Vec<Problem> {
-    let silent = instances.iter().filter(|instance| !instance.up);
-    let mut problems: Vec<Problem> = silent
-        .map(|instance| Problem::new(Code::RedisSilent, &[&instance.ip]).with_nodes([instance.ip]))
-        .collect();
-    if view.leadership.is_none() {
-        return problems;
-    }
-    let is_busy = |it: &&RedisInstance| it.is_import_moving() || is_standby && it.is_importing();
-    let (importing, instances): (Vec<_>, Vec<_>) = instances.iter().partition(is_busy);
-    let possible_copies = instances.len() + missing_copies(view, replaced);
-    let has_keys = instances.iter().any(|it| it.copy.is_some_and(|copy| copy.info.keys > 0));
-    match instances.iter().filter(|instance| instance.is_in_sync()).count() {
-        _ if is_standby || (!importing.is_empty() && !has_keys) => {}
-        0 | 1 => problems.push(Problem::new(Code::NoCopy, &[])),
-        2 if possible_copies > 2 => problems.push(Problem::new(Code::OneCopy, &[])),
-        _ => {}
-    }
-    for instance in instances.iter().filter(|instance| instance.up) {
-        let Some(copy) = instance.copy else { continue };
-        let lag = view.master_offset.map_or(0, |offset| offset.saturating_sub(copy.offset));
-        if !copy.in_sync {
-            let parts: [&dyn Display; 2] = [&instance.ip, &out_of_sync_reason(&copy)];
-            problems.push(Problem::new(Code::CopyBehind, &parts).with_nodes([instance.ip]));
-        } else if lag > MAX_LAG_MIB * MIB {
-            let parts: [&dyn Display; 2] = [&instance.ip, &MAX_LAG_MIB];
-            problems.push(Problem::new(Code::CopyLags, &parts).with_nodes([instance.ip]));
-        }
-    }
-    problems
-}
-
-/// Reports the running copies whose disks do not record while no node leads. Such a copy takes part in
-/// no new epoch (ELECTION 9.12), so the election may wait for it.
-fn unrecorded_voters_problem(view: &ElectionStatus) -> Option<Problem> {
-    let own = (view.me.ip, view.copy, !view.volume.as_ref()?.recorded && view.redis_responsive);
-    let peers = view.peers.iter().filter(|peer| peer.reachable && peer.redis_responsive);
-    let all = peers.map(|peer| (peer.node.ip, peer.copy, peer.unrecorded)).chain([own]);
-    let all =
-        all.filter(|(_, copy, unrecorded)| *unrecorded && copy.is_some_and(|it| it.is_running()));
-    let nodes: Vec<IpAddr> = all.map(|(ip, ..)| ip).collect();
-    (view.leadership.is_none() && view.sync.is_some() && !nodes.is_empty())
-        .then(|| Problem::new(Code::WritesUnrecorded, &[&format_nodes(&nodes)]).with_nodes(nodes))
-}
-
 /// Reports the replicas that have asked the local master for a full sync, and receive nothing yet.
 fn queued_sync_problem(view: &ElectionStatus, redis_status: &LocalRedisStatus) -> Option<Problem> {
     let attached = redis_status.replica_ack_ages.iter();
@@ -557,326 +263,13 @@ fn queued_sync_problem(view: &ElectionStatus, redis_status: &LocalRedisStatus) -
         .then(|| Problem::new(Code::SyncQueued, &[&format_nodes(&nodes)]).with_nodes(nodes))
 }
 
-/// The number of nodes with a Redis that should be in reach, but are not.
-fn missing_copies(view: &ElectionStatus, replaced: &[NodeId]) -> usize {
-    let peers = missing_peers(view).filter(|peer| !peer.witness && !replaced.contains(&peer.node));
-    let members = view.members.iter().flat_map(|members| &members.absent);
-    peers.count().max(members.filter(|member| !member.witness).count())
-}
-
-fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
-    match copy.state {
-        CopyState::Empty if copy.info.is_loading_from_sidecar() => {
-            "it waits for the data of a file, or of the server that `redis-hive import status` shows"
-        }
-        CopyState::Empty => "it has no data yet",
-        CopyState::Loading => "it is being copied",
-        CopyState::Complete if copy.info.link_up => "it is catching up, or cannot confirm writes",
-        CopyState::Complete => "its replication link is down",
-    }
-}
-
-/// Reports that a standby site is behind the primary site, whose data it copies. `reason` is the
-/// cause that this node's own import task gives, if any.
-fn standby_problem(
-    standby: &StandbyStatus,
-    reason: Option<&str>,
-    instances: &[RedisInstance],
-) -> Option<Problem> {
-    let importing = instances.iter().find(|instance| instance.is_importing());
-    // While another node imports, the failure of an earlier import on this node is no problem.
-    let reason = reason.filter(|_| standby.copies || importing.is_none());
-    let lag = standby.lag_bytes.unwrap_or_default();
-    let nodes: Vec<IpAddr> = importing.map(|instance| instance.ip).into_iter().collect();
-    let text = match (reason, importing) {
-        (Some(reason), _) => reason.to_owned(),
-        (None, None) => "no node copies it now: `redis-hive import status` says why".to_owned(),
-        (None, Some(instance)) if !instance.is_linked() => {
-            format!("{} is still copying it, or has lost the connection to it", instance.ip)
-        }
-        (None, Some(_)) if lag > MAX_LAG_MIB * MIB => {
-            format!("more than {MAX_LAG_MIB} MiB of its writes have not arrived")
-        }
-        (None, Some(_)) => return None,
-    };
-    Some(Problem::new(Code::StandbyBehind, &[&standby.of, &text]).with_nodes(nodes))
-}
-
-fn silent_node_problems(
-    view: &ElectionStatus,
-    replaced: &[NodeId],
-) -> impl Iterator<Item = Problem> {
-    // DNS lists a new pod before its sidecar runs, so a new address gets some time.
-    let unheard = view
-        .unheard_addresses
-        .iter()
-        .filter(|(node, since)| *since >= UNHEARD_NODE_TIMEOUT && !replaced.contains(node));
-    let unheard = unheard.map(|(node, since)| {
-        Problem::new(Code::NodeSilent, &[node, &since.as_secs()]).with_nodes([node.ip])
-    });
-    let missing = missing_peers(view).filter(|peer| !replaced.contains(&peer.node)).map(|peer| {
-        let node = &peer.node;
-        let problem = match peer.heard {
-            true => Problem::new(Code::NodeDeaf, &[node]),
-            false => Problem::new(Code::NodeSilent, &[node, &peer.silent_for.as_secs().max(1)]),
-        };
-        problem.with_nodes([node.ip])
-    });
-    missing.chain(unheard)
-}
-
-/// The nodes that should answer but do not. A node that DNS or `--peer` no longer lists has left on
-/// purpose, and is not included. Neither is a stopped node that DNS is about to drop.
-fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
-    let is_leaving = |peer: &PeerState| is_stopping(peer) && peer.in_dns_for.is_some();
-    view.peers.iter().filter(move |peer| !peer.reachable && peer.listed && !is_leaving(peer))
-}
-
-fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
-    missing_peers(view).filter(|peer| !peer.heard)
-}
-
-/// Whether a node has announced its shutdown, so that its silence is expected. For a node that is
-/// still listed this ends after [`NODE_RETURN_TIMEOUT`], because `--peer` lists a node forever.
-pub(crate) fn is_stopping(peer: &PeerState) -> bool {
-    peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
-}
-
-/// The dead nodes that a new node has replaced, and that therefore need not be reported. DNS lists
-/// the pod of a dead machine until that machine is removed, which can take days.
-fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
-    let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
-    if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
-        return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
-    }
-    let mut replaced = locally_seen_replaced(view, requirements);
-    // A node that started as the replacement has never heard from the dead node. It relies on a
-    // peer that has seen both nodes and reports the replacement in its heartbeats.
-    let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.problems.all_replaced());
-    replaced.extend(unheard.filter(|_| confirmed));
-    replaced
-}
-
-/// Whether there are silent addresses, and this node has itself seen a replacement for each.
-fn has_seen_all_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> bool {
-    let replaced_count = locally_seen_replaced(view, requirements).len();
-    replaced_count > 0
-        && replaced_count == missing_peers(view).count() + view.unheard_addresses.len()
-}
-
-/// The dead nodes that this node has seen replaced, without the help of `--members`. A replacement
-/// is a node with a copy in sync that DNS began to list after the dead node fell silent.
-fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
-    let is_in_sync = |peer: &&PeerState| {
-        let is_running = peer.reachable && peer.redis_responsive && !peer.stopping;
-        is_running && peer.copy.is_some_and(|copy| copy.in_sync)
-    };
-    let in_sync = || view.peers.iter().filter(is_in_sync);
-    let local_in_sync = view.redis_responsive && view.copy.is_some_and(|copy| copy.in_sync);
-    // With a quorum, a dead node either still counts towards the quorum or is missing from
-    // `--members`, so it never counts as replaced.
-    if requirements.quorum > 1
-        || in_sync().count() + usize::from(local_in_sync) < MIN_COPIES_IN_SYNC
-    {
-        return Vec::new();
-    }
-    let mut newcomer_ages: Vec<Duration> = in_sync().filter_map(|peer| peer.in_dns_for).collect();
-    newcomer_ages.sort_unstable();
-    let mut dead: Vec<&PeerState> =
-        silent_peers(view).filter(|peer| !peer.witness && peer.in_dns_for.is_some()).collect();
-    dead.sort_by_key(|peer| peer.silent_for);
-    // Each new node replaces one dead node.
-    let mut newcomer_ages = newcomer_ages.into_iter().peekable();
-    dead.retain(|peer| newcomer_ages.next_if(|age| *age < peer.silent_for).is_some());
-    dead.into_iter().map(|peer| peer.node).collect()
-}
-
-/// The problem flags of this node and of all reachable nodes.
-struct ReportedProblems {
-    me: IpAddr,
-    /// Each node's address, its flags, and whether its Redis answers; sorted by address.
-    nodes: Vec<(IpAddr, NodeProblems, bool)>,
-}
-
-impl ReportedProblems {
-    fn new(view: &ElectionStatus, me: IpAddr, own_problems: NodeProblems) -> ReportedProblems {
-        let peers = view.peers.iter().filter(|peer| peer.reachable);
-        let peers = peers.map(|peer| (peer.node.ip, peer.problems, peer.redis_responsive));
-        let mut nodes: Vec<_> = peers.chain([(me, own_problems, view.redis_responsive)]).collect();
-        nodes.sort_by_key(|(ip, ..)| *ip);
-        ReportedProblems { me, nodes }
-    }
-
-    /// Builds one problem for each flag, naming the nodes that have set it. Two cases are left out,
-    /// because other problems describe them better: a flag of this node if its status has a more
-    /// detailed problem about it, and `NodeProblem::Redis` of a Redis that is silent or refuses
-    /// writes. `NodeProblem::Writes` is reported as a [`WriteObstacle`].
-    fn problems(&self) -> impl Iterator<Item = Problem> {
-        NodeProblem::ALL.into_iter().filter(|it| *it != NodeProblem::Writes).filter_map(|problem| {
-            let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
-                let has_detail = has_local_detail(problem) && *ip == self.me;
-                problems.contains(problem)
-                    && !has_detail
-                    && (problem != NodeProblem::Redis
-                        || (*redis_answers && !problems.contains(NodeProblem::Writes)))
-            };
-            let nodes: Vec<IpAddr> =
-                self.nodes.iter().filter(|it| is_affected(it)).map(|it| it.0).collect();
-            (!nodes.is_empty()).then(|| {
-                Problem::new(problem_code(problem), &[&format_nodes(&nodes)]).with_nodes(nodes)
-            })
-        })
-    }
-}
-
-/// Whether a node that sets this flag also reports a more detailed problem in its own status.
-fn has_local_detail(problem: NodeProblem) -> bool {
-    match problem {
-        NodeProblem::BootFence | NodeProblem::Memory | NodeProblem::Dns | NodeProblem::NoSecret => {
-            false
-        }
-        NodeProblem::Writes => false,
-        NodeProblem::SecretFile | NodeProblem::Credentials | NodeProblem::Disk => true,
-        NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
-        NodeProblem::Rescued => true,
-    }
-}
-
-fn format_nodes(nodes: &[IpAddr]) -> String {
-    let named: Vec<String> = nodes.iter().take(MAX_NAMED_NODES).map(IpAddr::to_string).collect();
-    let rest = match nodes.len().saturating_sub(MAX_NAMED_NODES) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    named.join(", ") + &rest
-}
-
-fn problem_code(problem: NodeProblem) -> Code {
-    match problem {
-        NodeProblem::BootFence => Code::NoBootFence,
-        NodeProblem::Memory => Code::MemoryShort,
-        NodeProblem::Dns => Code::DnsFailing,
-        NodeProblem::NoSecret => Code::NoSecret,
-        NodeProblem::SecretFile => Code::SecretFileElsewhere,
-        NodeProblem::Credentials => Code::LoginElsewhere,
-        NodeProblem::Settings => Code::SettingsElsewhere,
-        NodeProblem::Redis => Code::RedisElsewhere,
-        NodeProblem::Backup => Code::BackupElsewhere,
-        NodeProblem::Writes => Code::MasterRefuses,
-        NodeProblem::Disk => Code::DiskElsewhere,
-        NodeProblem::Rescued => Code::RescuedElsewhere,
-    }
-}
-
-/// Names the two nodes whose clocks differ most, if the difference is large.
-fn clock_skew_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
-    let reachable = view.peers.iter().filter(|peer| peer.reachable);
-    let ahead = reachable.filter_map(|peer| Some((peer.clock_ahead_ms?, peer.node.ip)));
-    let clocks: Vec<(i64, IpAddr)> = ahead.chain([(0, me)]).collect();
-    let ((min_offset, behind), (max_offset, ahead)) = (clocks.iter().min()?, clocks.iter().max()?);
-    let skew_ms = max_offset.saturating_sub(*min_offset);
-    (skew_ms >= MAX_CLOCK_SKEW_MS)
-        .then(|| Problem::new(Code::ClocksDiffer, &[ahead, &(skew_ms / 1000), behind]))
-}
-
-/// Different versions mean that an upgrade is in progress, or was never finished.
-fn version_problems(view: &ElectionStatus, instances: &[RedisInstance]) -> Vec<Problem> {
-    let reachable = view.peers.iter().filter(|peer| peer.reachable);
-    let others = reachable.map(|peer| match peer.version {
-        Some(version) => version.to_string(),
-        None => "older".to_owned(),
-    });
-    let nodes: BTreeSet<String> = others.chain([own_version().to_string()]).collect();
-    let copies = instances.iter().filter_map(|instance| instance.copy);
-    let servers: BTreeSet<String> = copies.map(|copy| copy.info.version.to_string()).collect();
-    let problem_for = |code, all: BTreeSet<String>| {
-        Problem::new(code, &[&all.into_iter().collect::<Vec<_>>().join(", ")])
-    };
-    let mut problems = Vec::new();
-    if nodes.len() > 1 {
-        problems.push(problem_for(Code::VersionsDiffer, nodes));
-    }
-    if view.ranks_by_offset {
-        problems.push(Problem::new(Code::RankedByOffset, &[]));
-    }
-    if servers.len() > 1 {
-        problems.push(problem_for(Code::ServersDiffer, servers));
-    }
-    problems
-}
-
-/// The version of this program, without a pre-release suffix.
-pub(super) fn own_version() -> Version {
-    let number = |text: &str| text.parse().unwrap_or_default();
-    Version {
-        major: number(env!("CARGO_PKG_VERSION_MAJOR")),
-        minor: number(env!("CARGO_PKG_VERSION_MINOR")),
-        patch: number(env!("CARGO_PKG_VERSION_PATCH")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use hive_election::examples::node_id;
 
-    use hive_election::examples::{copy, election_status, node_id, peer};
-    use hive_election::{Place, RedisAddr, SyncStatus};
-
-    use super::{MAX_LAG_MIB, MIB, copy_problems, redis_instances, *};
+    use super::*;
 
     const ME: u8 = 1;
-
-    /// The status of 10.0.0.1. It and 10.0.0.3 follow the leader 10.0.0.2.
-    fn healthy() -> ElectionStatus {
-        let known = [peer(2, None), peer(3, Some(2))];
-        let peers = known.map(|it| PeerState { version: Some(own_version()), ..it });
-        let copy = Some(copy(ME, Some(2)));
-        ElectionStatus {
-            copy,
-            redis_responsive: true,
-            peers: peers.into(),
-            ..election_status(2, 2)
-        }
-    }
-
-    fn problem_texts(view: &ElectionStatus) -> Vec<String> {
-        let me = node_id(ME).ip;
-        let instances = redis_instances(view, me);
-        let mut all = copy_problems(&instances, view, &[], false);
-        all.extend(clock_skew_problem(view, me));
-        all.extend(version_problems(view, &instances));
-        all.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn a_listed_address_without_a_node_is_named() {
-        let mut view = healthy();
-        view.unheard_addresses =
-            vec![(node_id(7), Duration::from_secs(30)), (node_id(8), UNHEARD_NODE_TIMEOUT / 2)];
-        let texts: Vec<String> =
-            silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
-        assert_eq!(texts.len(), 1, "{texts:?}");
-        assert!(
-            texts[0].starts_with(&format!("{} has been silent for 30 s", node_id(7))),
-            "{texts:?}"
-        );
-    }
-
-    #[test]
-    fn a_stopped_node_is_missed_at_once_unless_dns_is_about_to_drop_it() {
-        let mut view = healthy();
-        let third = &mut view.peers[1];
-        (third.reachable, third.heard, third.stopping) = (false, false, true);
-        assert_eq!(silent_node_problems(&view, &[]).count(), 1, "--peer lists the node");
-        view.peers[1].in_dns_for = Some(Duration::ZERO);
-        assert_eq!(silent_node_problems(&view, &[]).count(), 0);
-        view.peers[1].silent_for = NODE_RETURN_TIMEOUT;
-        let texts: Vec<String> =
-            silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
-        assert_eq!(
-            texts,
-            [format!("{} has been silent for 900 s and is still listed", node_id(3))]
-        );
-    }
 
     #[test]
     fn addresses_that_are_left_out_are_reported() {
@@ -886,146 +279,6 @@ mod tests {
         assert_eq!(address_limit_problem(listed[1..].iter().chain(&listed[1..])), None);
         let problem = address_limit_problem(listed.iter()).expect("one is left out");
         assert!(problem.starts_with("DNS lists 257 addresses"), "{problem}");
-    }
-
-    #[test]
-    fn members_that_do_not_count_are_named() {
-        let members = MembershipStatus {
-            same_name: vec![(node_id(1), "redis-0".to_owned()), (node_id(4), "redis-0".to_owned())],
-            conflicting: vec![node_id(2)],
-            without_list: vec![node_id(3)],
-            unlisted: vec![(node_id(5), "redis-7".to_owned())],
-            ..MembershipStatus::default()
-        };
-        let texts: Vec<String> =
-            member_problems(&members, node_id(ME).ip).iter().map(ToString::to_string).collect();
-        assert_eq!(texts.len(), 5, "{texts:?}");
-        assert!(texts[0].starts_with("10.0.0.1 has the name redis-0"), "{texts:?}");
-        assert!(texts[2].contains("of 10.0.0.2 conflict with those of 10.0.0.1"), "{texts:?}");
-        assert_eq!(texts[3], "--members is not yet in force: 10.0.0.3 has no list");
-        assert!(texts[4].starts_with("10.0.0.5 (redis-7) is not listed"), "{texts:?}");
-    }
-
-    #[test]
-    fn copies_are_compared_with_the_nodes_that_could_have_one() {
-        const ONE_COPY: &str =
-            "only one replica is in sync: after the next failure the data is in one place";
-        assert_eq!(problem_texts(&healthy()), [""; 0]);
-        let third = |modify: fn(&mut PeerState)| {
-            let mut view = healthy();
-            modify(&mut view.peers[1]);
-            problem_texts(&view)
-        };
-        assert_eq!(third(|it| it.reachable = false), [ONE_COPY]);
-        assert_eq!(third(|it| (it.reachable, it.listed) = (false, false)), [""; 0], "replaced");
-        let scaled_down = |it: &mut PeerState| {
-            (it.reachable, it.stopping, it.in_dns_for) = (false, true, Some(Duration::ZERO));
-        };
-        assert_eq!(third(scaled_down), [""; 0]);
-        let stopped = third(|it| (it.reachable, it.stopping) = (false, true));
-        assert_eq!(stopped, [ONE_COPY], "--peer still lists the node");
-        assert_eq!(third(|it| (it.witness, it.copy) = (true, None)), [""; 0]);
-        let mut two = healthy();
-        two.peers.pop();
-        assert_eq!(problem_texts(&two), [""; 0], "a hive of two");
-        two.peers.clear();
-        assert_eq!(problem_texts(&two), ["no replica is in sync: the data is in one place"]);
-        two.leadership = None;
-        assert_eq!(problem_texts(&two), [""; 0], "the missing leader is reported instead");
-    }
-
-    #[test]
-    fn each_copy_that_is_behind_is_named_on_every_node() {
-        let mut view = healthy();
-        view.redis_responsive = false;
-        view.master_offset = Some(1_000 + (MAX_LAG_MIB + 1) * MIB);
-        view.peers[0].copy = Some(copy(2, None)).map(|it| DataCopy { offset: u64::MAX, ..it });
-        let lagging = problem_texts(&view);
-        assert_eq!(lagging[0], "the Redis of 10.0.0.1 does not answer");
-        assert_eq!(lagging[2], "the copy of 10.0.0.3 is more than 64 MiB behind");
-        view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { in_sync: false, ..it });
-        assert_eq!(
-            problem_texts(&view)[2],
-            "the copy of 10.0.0.3 is not in sync: it is catching up, or cannot confirm writes"
-        );
-        for (state, reason) in [(CopyState::Empty, "no data"), (CopyState::Loading, "copied")] {
-            view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { state, ..it });
-            assert!(problem_texts(&view)[2].contains(reason), "{:?}", problem_texts(&view));
-        }
-        view.peers[1].reachable = false;
-        assert!(
-            !problem_texts(&view).concat().contains("10.0.0.3"),
-            "a silent node is reported as silent only"
-        );
-    }
-
-    #[test]
-    fn an_empty_master_is_in_sync_but_another_empty_redis_at_its_address_is_not() {
-        let mut view = healthy();
-        let empty = DataCopy { state: CopyState::Empty, in_sync: false, ..copy(2, None) };
-        view.peers[0].copy = Some(empty);
-        assert_eq!(problem_texts(&view), [""; 0]);
-        view.peers[0].copy = Some(DataCopy { info: copy(7, None).info, ..empty });
-        assert_eq!(
-            problem_texts(&view)[1],
-            "the copy of 10.0.0.2 is not in sync: it has no data yet"
-        );
-    }
-
-    #[test]
-    fn a_replica_that_imports_is_no_problem_while_the_import_moves() {
-        let importing = |modify: fn(&mut ElectionStatus)| {
-            let mut view = healthy();
-            if let Some(copy) = &mut view.peers[1].copy {
-                (copy.state, copy.in_sync, copy.info.link_up) = (CopyState::Empty, false, true);
-                copy.info.upstream = Some(RedisAddr::new(RedisAddr::LOADER_IP, 7000));
-            }
-            view.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 5);
-            modify(&mut view);
-            problem_texts(&view).concat()
-        };
-        assert_eq!(importing(|_| {}), "");
-        let broken =
-            importing(|it| it.peers[1].copy.iter_mut().for_each(|it| it.info.link_up = false));
-        assert!(broken.contains("10.0.0.3 is not in sync: it waits for the data"), "{broken}");
-        assert!(importing(|it| it.witness = true).starts_with("no replica is in sync"));
-        let empty_hive_of_two = |it: &mut ElectionStatus| {
-            it.witness = true;
-            it.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 0);
-        };
-        assert_eq!(importing(empty_hive_of_two), "");
-    }
-
-    #[test]
-    fn a_machine_is_reported_if_the_hive_does_not_survive_its_loss() {
-        // Each letter is a node on that machine, a capital one a witness. The first is this node.
-        for (placement, quorum, sync_replicas, expected) in [
-            ("abc", 2, 1, ""),
-            ("aab", 1, 0, ""),
-            ("aab", 2, 1, "2 nodes run on the machine a: its loss leaves no quorum"),
-            ("baa", 2, 0, "2 nodes run on the machine a: its loss leaves no quorum"),
-            ("abB", 2, 0, "2 nodes run on the machine b: its loss leaves no quorum"),
-            ("aaB", 2, 0, "2 nodes run on the machine a: its loss takes every copy of the data"),
-            ("aaa", 1, 0, "3 nodes run on the machine a: its loss takes every copy of the data"),
-            ("aabcd", 3, 1, "2 nodes run on the machine a: its loss can take every copy of an"),
-            ("aabcd", 3, 2, ""),
-            ("---", 2, 1, ""),
-        ] {
-            let name = |letter: char| letter.to_lowercase().to_string().replace('-', "");
-            let peers = placement.chars().zip(1..).skip(1).map(|(letter, host)| PeerState {
-                witness: letter.is_uppercase(),
-                place: Place { pod: String::new(), machine: name(letter) }.into(),
-                ..peer(host, Some(1))
-            });
-            let sync = SyncStatus { replicas: sync_replicas, ..SyncStatus::default() };
-            let sync = (sync_replicas > 0).then_some(sync);
-            let view = ElectionStatus { peers: peers.collect(), sync, ..healthy() };
-            let own: String = placement.chars().take(1).map(name).collect();
-            let found = machine_problems(&view, &own, HiveRequirements { quorum, members: 0 });
-            let text: String = found.iter().map(ToString::to_string).collect();
-            let is_right = text.starts_with(expected) && text.is_empty() == expected.is_empty();
-            assert!(is_right, "{placement}, quorum {quorum}: {text}");
-        }
     }
 
     #[test]
@@ -1054,219 +307,6 @@ mod tests {
         assert_eq!(codes(rewriting, 10), [Code::NotRecorded]);
     }
 
-    #[test]
-    fn a_disk_that_does_not_record_is_named_while_no_node_leads() {
-        let volume = Some(hive_election::VolumeStatus { recorded: true, ..Default::default() });
-        let mut view = ElectionStatus { volume, sync: Some(SyncStatus::default()), ..healthy() };
-        view.peers[1].unrecorded = true;
-        let nodes = |view: &ElectionStatus| unrecorded_voters_problem(view).map(|it| it.nodes);
-        assert_eq!(nodes(&view), None);
-        view.leadership = None;
-        assert_eq!(nodes(&view), Some(vec![node_id(3).ip]));
-        view.peers[1].copy.iter_mut().for_each(|it| it.stored = Some(Default::default()));
-        assert_eq!(nodes(&view), None, "no node records a copy that it has only loaded");
-    }
-
-    /// Every node names the same two nodes, whichever node is asked.
-    #[test]
-    fn clocks_are_compared_with_each_other() {
-        let mut view = healthy();
-        (view.peers[0].clock_ahead_ms, view.peers[1].clock_ahead_ms) = (Some(-999), Some(0));
-        assert_eq!(problem_texts(&view), [""; 0]);
-        view.peers[1].clock_ahead_ms = Some(4_200);
-        assert_eq!(
-            problem_texts(&view),
-            ["the clock of 10.0.0.3 is 5 s ahead of the clock of 10.0.0.2"]
-        );
-        view.peers[0].clock_ahead_ms = None;
-        assert_eq!(
-            problem_texts(&view),
-            ["the clock of 10.0.0.3 is 4 s ahead of the clock of 10.0.0.1"]
-        );
-    }
-
-    #[test]
-    fn several_versions_are_reported() {
-        let mut view = healthy();
-        (view.peers[0].version, view.ranks_by_offset) = (None, true);
-        if let Some(copy) = &mut view.peers[1].copy {
-            copy.info.version = Version { major: 8, minor: 0, patch: 1 };
-        }
-        let version = own_version();
-        let nodes = format!("nodes of several versions run: {version}, older");
-        let ranking =
-            "a node of an older version takes part: copies are compared by their offset alone";
-        assert_eq!(
-            problem_texts(&view),
-            [&*nodes, ranking, "Redis servers of several versions run: 0.0.0, 8.0.1"]
-        );
-    }
-
-    /// 10.0.0.1 is the leader and has the master; 10.0.0.2 imports from the primary site.
-    fn standby_site(linked: bool) -> ElectionStatus {
-        let mut view = ElectionStatus {
-            copy: Some(copy(1, None)),
-            redis_responsive: true,
-            ..election_status(1, 1)
-        };
-        view.peers.truncate(1);
-        if let Some(copy) = &mut view.peers[0].copy {
-            (copy.state, copy.in_sync) = (CopyState::Empty, false);
-            copy.info.upstream = Some(RedisAddr::new(RedisAddr::LOADER_IP, 7000));
-            copy.info.link_up = linked;
-        }
-        view
-    }
-
-    fn standby_texts(
-        view: &ElectionStatus,
-        lag_bytes: Option<u64>,
-        reason: Option<&str>,
-    ) -> Vec<String> {
-        let primary_site = "redis://first:6379".to_owned();
-        let standby =
-            StandbyStatus { of: primary_site, copies: reason == Some("no route"), lag_bytes };
-        let instances = redis_instances(view, node_id(1).ip);
-        let problems = copy_problems(&instances, view, &[], true).into_iter();
-        let all = problems.chain(standby_problem(&standby, reason, &instances));
-        all.map(|problem| problem.to_string()).collect()
-    }
-
-    #[test]
-    fn a_site_that_follows_the_first_one_is_healthy() {
-        assert_eq!(standby_texts(&standby_site(true), None, None), [""; 0]);
-        assert_eq!(standby_texts(&standby_site(true), Some(MAX_LAG_MIB * MIB), None), [""; 0]);
-        assert_eq!(
-            standby_texts(&standby_site(true), None, Some("the local Redis has ended")),
-            [""; 0]
-        );
-    }
-
-    #[test]
-    fn a_copy_that_stops_or_lags_is_reported_by_every_node() {
-        let behind = |view: &ElectionStatus, lag, reason| {
-            let texts = standby_texts(view, lag, reason);
-            assert_eq!(texts.len(), 1, "{texts:?}");
-            assert!(texts[0].starts_with("the copy of redis://first:6379 is not current: "));
-            texts[0].clone()
-        };
-        assert!(behind(&standby_site(false), None, None).contains("10.0.0.2 is still copying it"));
-        assert!(
-            behind(&standby_site(true), Some((MAX_LAG_MIB + 1) * MIB), None)
-                .contains("more than 64 MiB")
-        );
-        assert!(behind(&standby_site(true), None, Some("no route")).ends_with("no route"));
-        let mut no_importer = standby_site(true);
-        no_importer.peers.clear();
-        assert!(behind(&no_importer, None, None).ends_with("says why"));
-    }
-
-    const NO_QUORUM: HiveRequirements = HiveRequirements { quorum: 1, members: 0 };
-    const MINUTE: Duration = Duration::from_secs(60);
-
-    /// 10.0.0.3 has been silent for ten minutes, and DNS has listed 10.0.0.4 for five minutes.
-    fn after_a_death() -> ElectionStatus {
-        let listed = |peer, minutes| PeerState { in_dns_for: Some(MINUTE * minutes), ..peer };
-        let dead = PeerState { reachable: false, heard: false, ..peer(3, Some(2)) };
-        let dead = PeerState { silent_for: MINUTE * 10, ..dead };
-        let peers = vec![listed(peer(2, None), 60), listed(dead, 60), listed(peer(4, Some(2)), 5)];
-        ElectionStatus {
-            copy: Some(copy(1, Some(2))),
-            redis_responsive: true,
-            peers,
-            ..election_status(2, 2)
-        }
-    }
-
-    #[test]
-    fn only_a_later_node_with_a_copy_replaces_a_silent_one() {
-        let replaced = |modify: fn(&mut ElectionStatus)| {
-            let mut view = after_a_death();
-            modify(&mut view);
-            (replaced_nodes(&view, NO_QUORUM), has_seen_all_replaced(&view, NO_QUORUM))
-        };
-        assert_eq!(replaced(|_| {}), (vec![node_id(3)], true));
-        let none = (Vec::new(), false);
-        assert_eq!(
-            replaced(|it| it.peers[2].in_dns_for = Some(MINUTE * 60)),
-            none,
-            "a hive of four"
-        );
-        assert_eq!(replaced(|it| it.peers[2].copy = None), none);
-        assert_eq!(replaced(|it| it.redis_responsive = false), none, "two copies");
-        assert_eq!(replaced(|it| it.peers[1].in_dns_for = None), none, "--peer lists the node");
-        assert_eq!(replaced(|it| it.peers[1].heard = true), none, "the node is alive");
-        let second = |it: &mut ElectionStatus| {
-            it.peers.push(PeerState { node: node_id(5), ..it.peers[1].clone() })
-        };
-        assert_eq!(replaced(second), (vec![node_id(3)], false), "two are silent");
-        assert_eq!(
-            replaced_nodes(&after_a_death(), HiveRequirements { quorum: 2, members: 0 }),
-            []
-        );
-    }
-
-    #[test]
-    fn an_address_that_was_never_heard_is_replaced_if_a_peer_or_all_members_confirm() {
-        let mut view = after_a_death();
-        view.peers.remove(1);
-        view.unheard_addresses = vec![(node_id(3), MINUTE)];
-        assert_eq!(replaced_nodes(&view, NO_QUORUM), []);
-        view.members =
-            Some(MembershipStatus { in_force: true, counted: 3, ..MembershipStatus::default() });
-        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 2, members: 3 }), [node_id(3)]);
-        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 3, members: 4 }), []);
-        view.members = None;
-        view.peers[0].problems = NodeProblems::default().with_all_replaced(true);
-        assert_eq!(replaced_nodes(&view, NO_QUORUM), [node_id(3)]);
-        assert!(!has_seen_all_replaced(&view, NO_QUORUM), "a peer's report is not passed on");
-    }
-
-    fn reported(own_problems: &[NodeProblem], second: NodeProblems) -> ReportedProblems {
-        let peers = vec![PeerState { problems: second, ..peer(2, None) }, peer(3, Some(2))];
-        let view = ElectionStatus { peers, redis_responsive: true, ..election_status(2, 2) };
-        ReportedProblems::new(&view, node_id(ME).ip, own_problems.iter().copied().collect())
-    }
-
-    impl ReportedProblems {
-        fn sentence(&self, problem: NodeProblem) -> Option<String> {
-            self.problems().find(|it| it.code == problem_code(problem)).map(|it| it.to_string())
-        }
-    }
-
-    fn only(problem: NodeProblem) -> NodeProblems {
-        [problem].into_iter().collect()
-    }
-
-    #[test]
-    fn every_node_with_a_problem_is_named() {
-        let fence = NodeProblem::BootFence;
-        let sentence = reported(&[], only(fence)).sentence(fence).expect("reported");
-        assert!(sentence.starts_with("the Redis of 10.0.0.2 has no boot fence"), "{sentence}");
-        let sentence = reported(&[fence], only(fence)).sentence(fence).expect("reported");
-        assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
-        let healthy = reported(&[], NodeProblems::default());
-        assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
-        let newer = reported(&[], NodeProblems(!0xfff));
-        assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
-    }
-
-    #[test]
-    fn problems_with_local_detail_are_summarized_for_peers_only() {
-        let settings = NodeProblem::Settings;
-        assert_eq!(reported(&[settings], NodeProblems::default()).sentence(settings), None);
-        let both = reported(&[settings], only(settings)).sentence(settings).expect("reported");
-        assert!(both.contains("of 10.0.0.2 need attention"), "{both}");
-    }
-
-    #[test]
-    fn a_redis_that_does_not_answer_is_reported_once() {
-        let mut all = reported(&[], only(NodeProblem::Redis));
-        assert!(all.sentence(NodeProblem::Redis).is_some());
-        all.nodes[1].2 = false;
-        assert_eq!(all.sentence(NodeProblem::Redis), None);
-    }
-
     /// ACL users that differ between servers need attention, but do not mean that a Redis is
     /// broken.
     #[test]
@@ -1280,21 +320,6 @@ mod tests {
         assert_eq!(classify_redis_problems(&LocalRedisStatus::default()), (false, false));
         assert_eq!(with(Code::UsersDiffer, &[&"bob is missing there"]), (true, false));
         assert_eq!(with(Code::MisConf, &[]), (false, true));
-    }
-
-    #[test]
-    fn problems_of_an_unreachable_node_are_not_reported() {
-        let silent = PeerState { problems: NodeProblems(1), reachable: false, ..peer(2, None) };
-        let view = ElectionStatus { peers: vec![silent], ..election_status(2, 2) };
-        let all = ReportedProblems::new(&view, node_id(ME).ip, NodeProblems::default());
-        assert_eq!(all.sentence(NodeProblem::BootFence), None);
-    }
-
-    #[test]
-    fn a_sentence_about_many_stays_short() {
-        let many: Vec<IpAddr> = (1..=50).map(|host| node_id(host).ip).collect();
-        assert_eq!(format_nodes(&many), "10.0.0.1, 10.0.0.2, 10.0.0.3 and 47 more");
-        assert_eq!(format_nodes(&many[..3]), "10.0.0.1, 10.0.0.2, 10.0.0.3");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use hive_election::{
 };
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
+use hive_status::hive_problems::is_stopping;
 use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
@@ -21,7 +22,7 @@ use hive_status::{
 
 use super::outages::OutageTracker;
 use super::problem_log::ProblemLog;
-use super::problems::{ProblemDetector, is_stopping};
+use super::problems::ProblemDetector;
 use super::status_snapshot::NodeSnapshot;
 
 /// A shorter outage, such as a switchover, does not displace the last one from the status.
@@ -209,7 +210,7 @@ impl StatusBuilder {
                 Route::Refuse { .. } => RouteKind::Refuse,
             },
             stop,
-            expected_replicas: self.detector.expected_replicas(view),
+            expected_replicas: self.detector.hive.expected_replicas(view),
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
             troubles: problem_names(own_problems),

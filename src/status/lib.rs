@@ -6,11 +6,14 @@
 //! them.
 
 pub mod admin;
+mod awaited_disks;
 pub mod chart_history;
+pub mod hive_problems;
 pub mod journal;
 pub mod metrics;
 pub mod node_names;
 pub mod problem;
+mod stored_copies;
 mod time;
 
 use std::net::{IpAddr, SocketAddr};

@@ -1,23 +1,15 @@
 //! Describes the data on volumes about which a person has to decide: data sets that conflict, and
 //! copies that may have confirmed writes which the hive lacks.
 
-use std::net::IpAddr;
+use hive_election_api::{DataSetHolders, ElectionStatus};
 
-use hive_election::{DataSetHolders, ElectionStatus};
-use hive_redis::VolumeStatus;
-use hive_status::problem::{Code, Problem};
+use crate::problem::{Code, Problem};
 
-pub(super) fn stored_copy_problems(
-    view: &ElectionStatus,
-    disk: Option<&VolumeStatus>,
-    (me, own_name): (IpAddr, &str),
-) -> Vec<Problem> {
-    let Some(volume) = &view.volume else { return Vec::new() };
-    let blocked = volume.awaits_rescue.then(|| Problem::new(Code::RescueBlocks, &[&me, &own_name]));
-    let kept = disk.into_iter().flat_map(VolumeStatus::kept);
-    let kept = kept.map(|dir| Problem::new(Code::RescuedWrites, &[&me, dir]));
-    let own = blocked.into_iter().chain(kept).map(|problem| problem.with_nodes([me]));
-    own.chain(conflict_problem(&volume.conflict)).collect()
+pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec<Problem> {
+    let (Some(volume), me) = (&view.volume, view.me.ip) else { return Vec::new() };
+    let blocked = || Problem::new(Code::RescueBlocks, &[&me, &own_name]).with_nodes([me]);
+    let blocked = volume.awaits_rescue.then(blocked);
+    blocked.into_iter().chain(conflict_problem(&volume.conflict)).collect()
 }
 
 /// Names the command that keeps each data set, which is the one that discards all others.

@@ -2,12 +2,13 @@
 //! when it starts by itself, or what `redis-hive start-without` would lose. A person decides about
 //! data by these sentences.
 
-use hive_election::{CopyState, DataCopy, ElectionStatus, WaitKind};
-use hive_status::problem::{Code, Problem};
+use hive_election_api::{CopyState, DataCopy, ElectionStatus, WaitKind};
+
+use crate::problem::{Code, Problem};
 
 /// Only the node with the best copy notes that it waits for disks, so the other nodes find that out
 /// from the same facts. `fsync_always`: the local Redis has `appendfsync always`.
-pub(super) fn awaited_disks_problem(
+pub(crate) fn awaited_disks_problem(
     view: &ElectionStatus,
     own_name: &str,
     fsync_always: bool,
@@ -71,7 +72,7 @@ pub(super) fn awaited_disks_problem(
 
 /// Reports that a quorum with a running copy accepts no writes, because too few of its copies count
 /// (ELECTION 8.3). Such a copy may be in sync, so no other problem explains why it confirms nothing.
-pub(super) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> {
+pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> {
     let (sync, members) = (view.sync.as_ref()?, view.members.as_ref()?);
     let obstacle = sync.epoch_obstacle.as_ref()?;
     let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness);
@@ -123,8 +124,8 @@ fn describe_disk(name: &str, copy: &DataCopy) -> String {
 mod tests {
     use std::time::Duration;
 
-    use hive_election::examples::{copy, election_status, peer};
-    use hive_election::{
+    use hive_election_api::examples::{copy, election_status, peer};
+    use hive_election_api::{
         CopyShortage, Epoch, Member, Membership, MembershipStatus, PeerState, StoredRank,
         SyncStatus, VolumeStatus,
     };
