@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hive_simulation::seeded_run::{FaultPlan, run_catching_panics, sweep};
 use hive_simulation::status::StatusCounts;
 
-fn env_number(name: &str) -> Option<u64> {
+pub fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
@@ -14,7 +14,7 @@ fn replay_command(plan: &str, seed: u64) -> String {
 }
 
 /// `tests/run` keeps the default, and `tests/run all` chooses a new seed each time.
-fn first_seed() -> u64 {
+pub fn first_seed() -> u64 {
     env_number("HIVE_SIM_FIRST_SEED").unwrap_or(0)
 }
 

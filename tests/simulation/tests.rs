@@ -21,3 +21,4 @@ mod executions;
 mod false_status;
 mod model_tests;
 mod seeded_runs;
+mod state_search;

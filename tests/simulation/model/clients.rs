@@ -246,6 +246,11 @@ impl World {
             self.clients.errors += 1;
             return;
         }
+        if self.exits_on_full_disk(server) {
+            self.clients.errors += 1;
+            return;
+        }
+        let redis = &mut self.hosts[server].redis;
         let run_id = redis.run_id;
         let can_delete = redis.data.keys() > MIN_KEYS;
         let deletes = self.config.deletes && can_delete && self.rng.chance(1, 3);
@@ -550,6 +555,9 @@ impl World {
             return;
         }
         if redis.frozen || redis.is_busy(self.now) || redis.paused_until > self.now {
+            if self.config.drops_waiting_data && redis.frozen {
+                return;
+            }
             return self.schedule_in(
                 MARKER_RETRY_DELAY,
                 SimEvent::ExecuteMarker { host, server, generation, marker },
@@ -576,7 +584,9 @@ impl World {
         // Without `INFO`, the master's node reads a marker from its socket even if Redis has died.
         let needs_info = host != in_flight.from.0 || self.config.persistence.is_some();
         let is_gone = !redis.alive || redis.generation != in_flight.generation;
-        if (needs_info && is_gone) || in_flight.waited >= MAX_MARKER_WAIT {
+        let longest_wait =
+            if self.config.drops_waiting_data { MARKER_RESEND_INTERVAL } else { MAX_MARKER_WAIT };
+        if (needs_info && is_gone) || in_flight.waited >= longest_wait {
             return;
         }
         if !in_flight.published && !redis.frozen {

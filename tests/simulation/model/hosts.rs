@@ -7,7 +7,7 @@ use std::time::Duration;
 use hive_election::{Clocks, Input, NodeId, RedisAddr, RunId, Time, WallTime};
 
 use crate::history::Dataset;
-use crate::redis::{FullSync, ReplicaLink, SimRedis};
+use crate::redis::{FullSync, ReplicaLink, Server, SimRedis};
 use crate::sidecar::Sidecar;
 use crate::volumes::SimVolume;
 use crate::world::{MS, Micros, SimEvent, World};
@@ -38,6 +38,10 @@ pub struct Host {
     /// How far its wall clock is ahead of virtual time.
     pub clock_skew_ms: i64,
     pub priority: u32,
+    /// The version of its Redis from the next start on.
+    pub server: Server,
+    /// How long its Redis takes to load any data, if that is slower than `SimConfig::load_time`.
+    pub slow_load: Option<Micros>,
     /// An ACL of its Redis forbids `REPLICAOF NO ONE`.
     pub cannot_promote: bool,
     /// A fault: the sidecar's votes are never sent.
@@ -121,6 +125,8 @@ impl World {
             outside: false,
             clock_skew_ms: 0,
             priority: 100,
+            server: Server::REDIS_7_0,
+            slow_load: None,
             cannot_promote: false,
             drops_votes: false,
             drops_vote_requests: false,
@@ -211,7 +217,10 @@ impl World {
             return;
         }
         let generation = self.hosts[host].redis.generation + 1;
+        let (server, backlog_bytes) = (self.hosts[host].server, self.config.backlog_bytes);
         self.hosts[host].redis = SimRedis::boot(generation, &mut self.rng);
+        self.hosts[host].redis.backlog_bytes = backlog_bytes;
+        self.hosts[host].redis.set_server(server);
         let run_id = self.hosts[host].redis.run_id;
         self.hosts[host].redis_started_at = self.now;
         self.net.record_host_fault(self.now, host);

@@ -3,8 +3,8 @@
 //! network, DNS and clients. A seed determines a whole run, so every failure can be replayed.
 //!
 //! All state is in one [`world::World`], and each module adds the methods of its subject to it.
-//! A test either scripts a world ([`scenario`]) or lets random faults strike it ([`seeded_run`]).
-//! The invariants are checked in both cases.
+//! A test scripts a world ([`scenario`]), lets random faults strike it ([`seeded_run`]), or puts each
+//! of its parts into a state that lasts ([`lasting_states`]). The invariants are checked in all cases.
 //!
 //! Two terms appear everywhere:
 //!
@@ -21,8 +21,10 @@ pub mod history;
 pub mod hosts;
 pub mod invariants;
 pub mod lasting_faults;
+pub mod lasting_states;
 pub mod network;
 pub mod operations;
+mod oracle;
 pub mod orders;
 pub mod outages;
 pub mod people;

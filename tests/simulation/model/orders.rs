@@ -455,6 +455,7 @@ impl World {
             redis.open_backlog(&mut self.rng);
         }
         if changed {
+            self.switch_files_on(server);
             self.disconnect_replicas(server, generation);
             self.notify_redis_change(server, 30 * MS);
         }

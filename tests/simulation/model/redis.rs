@@ -21,6 +21,20 @@ const KEY_BYTES: u64 = 1_000;
 /// `min-replicas-max-lag`
 pub(crate) const MAX_REPLICA_LAG: Micros = 10 * SEC;
 
+/// A release of Redis. It cannot load a file of a higher format than its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Server {
+    version: Version,
+    rdb_format: u32,
+}
+
+impl Server {
+    pub const REDIS_7_0: Server =
+        Server { version: Version { major: 7, minor: 0, patch: 15 }, rdb_format: 10 };
+    pub const REDIS_8_8: Server =
+        Server { version: Version { major: 8, minor: 8, patch: 0 }, rdb_format: 14 };
+}
+
 /// The state of one Redis process.
 #[derive(Clone, Debug)]
 pub struct SimRedis {
@@ -66,6 +80,8 @@ pub struct SimRedis {
     /// For a replica: when its master begins to send the stream after a full sync.
     stream_starts_at: Micros,
     pub version: Version,
+    pub(crate) rdb_format: u32,
+    pub(crate) backlog_bytes: u64,
     /// What a sidecar has stored in this Redis, such as the term of its copy.
     pub metadata: Option<StoredMetadata>,
 }
@@ -157,9 +173,15 @@ impl SimRedis {
             good_replicas: 0,
             acked_at: 0,
             stream_starts_at: 0,
-            version: Version { major: 7, minor: 0, patch: 15 },
+            version: Server::REDIS_7_0.version,
+            rdb_format: Server::REDIS_7_0.rdb_format,
+            backlog_bytes: BACKLOG_BYTES,
             metadata: None,
         }
+    }
+
+    pub fn set_server(&mut self, server: Server) {
+        (self.version, self.rdb_format) = (server.version, server.rdb_format);
     }
 
     pub fn is_master(&self) -> bool {
@@ -368,7 +390,7 @@ impl SimRedis {
     }
 
     fn trim_backlog(&mut self) {
-        let oldest = (self.offset + 1).saturating_sub(BACKLOG_BYTES);
+        let oldest = (self.offset + 1).saturating_sub(self.backlog_bytes);
         self.backlog_start = self.backlog_start.map(|first| first.max(oldest));
     }
 }
@@ -508,6 +530,9 @@ impl World {
                         SimEvent::FullSyncStep { host, generation, link_no },
                     );
                 }
+                if self.hosts[host].volume.is_full {
+                    return self.fail_full_sync(host, "has no room for the file");
+                }
                 self.start_load(host, sync, link_no);
             }
             ReplicaLink::Loading(sync) if sync.ends_at <= self.now => {
@@ -525,8 +550,13 @@ impl World {
 
     pub fn start_load(&mut self, host: usize, sync: FullSync, link_no: u32) {
         self.check_flush(host, sync);
-        let (low, high) = self.config.load_time;
-        let until = self.now + self.rng.between(low, high);
+        if self.hosts[host].redis.rdb_format < self.hosts[sync.from.0].redis.rdb_format {
+            // Redis reads the header only after the flush.
+            self.switch_files_off(host);
+            self.hosts[host].redis.start_load(sync);
+            return self.fail_full_sync(host, "flushes, and cannot read the file");
+        }
+        let until = self.now + self.draw_load_time(host);
         let generation = self.hosts[host].redis.generation;
         let load = FullSync { started_at: self.now, ends_at: until, ..sync };
         self.begin_rewrite(host, sync, until);
@@ -535,6 +565,22 @@ impl World {
         self.log(host, || format!("redis flushes and loads {} keys", sync.data.keys()));
         self.disconnect_replicas(host, generation);
         self.schedule_at(until, SimEvent::FullSyncStep { host, generation, link_no });
+        self.notify_redis_change(host, 30 * MS);
+    }
+
+    pub(crate) fn draw_load_time(&mut self, host: usize) -> Micros {
+        let (shortest, longest) = self.config.load_time;
+        self.hosts[host].slow_load.unwrap_or_else(|| self.rng.between(shortest, longest))
+    }
+
+    /// Ends a full sync without its data. Redis asks for the next one after a second.
+    fn fail_full_sync(&mut self, host: usize, reason: &str) {
+        let redis = &mut self.hosts[host].redis;
+        redis.link = ReplicaLink::Down;
+        redis.drop_link();
+        let (generation, link_no) = (redis.generation, redis.link_no);
+        self.log(host, || format!("redis {reason}"));
+        self.schedule_in(SEC, SimEvent::ReplicaConnect { host, generation, link_no });
         self.notify_redis_change(host, 30 * MS);
     }
 
@@ -724,11 +770,20 @@ impl World {
             return;
         }
         if redis.frozen || !self.net.can_reach_redis(host, master) {
+            let source = &self.hosts[master].redis;
+            let is_covered =
+                redis.link.source() == Some((master, source.generation)) && source.offset > offset;
+            if self.config.drops_waiting_data && is_covered && !redis.close_pending {
+                return;
+            }
             // TCP retransmits the data, even if the sending process has been killed.
             let retry = SimEvent::StreamData { host, generation, link_no, offset, data };
             return self.schedule_in(100 * MS, retry);
         }
         if offset > redis.offset || (offset == redis.offset && data != redis.data) {
+            if self.exits_on_full_disk(host) {
+                return;
+            }
             self.hosts[host].redis.apply_stream(offset, data);
             self.send_stream_to_all(host);
         }

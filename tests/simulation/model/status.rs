@@ -10,6 +10,8 @@ use std::time::Duration;
 use hive_election::{
     AdminRequest, NodeProblem, NodeProblems, StopObstacle, WriteFacts, WriteObstacle,
 };
+use hive_status::hive_problems::{HiveRequirements, HiveSettings};
+use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
 
 use crate::network::{PathState, Ports};
 use crate::redis::{MAX_REPLICA_LAG, ReplicaLink};
@@ -248,7 +250,42 @@ impl World {
     pub(crate) fn node_problems(&self, host: usize, refuses_writes: bool) -> NodeProblems {
         let NodeProblems(writes) = [NodeProblem::Writes].into_iter().collect();
         let others = if self.config.with_problems { u32::MAX << host & !writes } else { 0 };
-        NodeProblems(if refuses_writes { others | writes } else { others })
+        let disk = self.disk_problem(host).map(|_| NodeProblem::Disk);
+        let redis = self.has_flushed(host).then_some(NodeProblem::Redis);
+        let NodeProblems(own) = disk.into_iter().chain(redis).collect();
+        NodeProblems(own | if refuses_writes { others | writes } else { others })
+    }
+
+    fn disk_problem(&self, host: usize) -> Option<Problem> {
+        let (ip, volume) = (self.hosts[host].ip, &self.hosts[host].volume);
+        let unused = || Problem::new(Code::NotRecorded, &[&ip, &10, &"the manifest is missing"]);
+        let full = || Problem::new(Code::DiskFull, &[&ip, &"0 MiB are free"]);
+        volume.is_unused.then(unused).or(volume.is_full.then(full))
+    }
+
+    /// The problems that `redis-hive status` lists in this pod, in its order. Those of the hive are
+    /// found by the program's own code, and those of the local Redis and its disk by the model.
+    pub fn read_status(&mut self, host: usize) -> Vec<DiagnosedProblem> {
+        let (writes, machine) = (self.write_facts(host), &self.hosts[host]);
+        let settings = HiveSettings {
+            member_name: host_name(machine.name_index).into(),
+            machine: String::new(),
+            requirements: HiveRequirements { quorum: machine.quorum, members: machine.members },
+        };
+        let view = self.running_sidecar(host).election.status();
+        let mut problems = settings.problems(&view, writes, self.node_problems(host, false), false);
+        let redis = match &machine.redis {
+            _ if machine.witness => None,
+            redis if !redis.alive => Some(Problem::new(Code::RedisAbsent, &[&machine.ip])),
+            redis if redis.frozen => Some(Problem::new(Code::RedisHangs, &[&machine.ip])),
+            _ if self.has_flushed(host) && view.leadership.is_some() => {
+                Some(Problem::new(Code::CopyFormat, &[&"Redis 7.0.15", &"Redis 8.8.0"]))
+            }
+            _ => None,
+        };
+        let own = redis.into_iter().chain(self.disk_problem(host));
+        problems.extend(own.map(|it| it.with_nodes([machine.ip])));
+        sort_by_cause(problems)
     }
 
     fn write_facts(&mut self, host: usize) -> WriteFacts {

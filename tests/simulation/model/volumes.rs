@@ -39,6 +39,13 @@ pub struct SimVolume {
     pub delay: Micros,
     /// A fault: every order fails.
     pub failing: bool,
+    /// A fault: there is no room for a write, the file of a full sync, or a rescue. The record has
+    /// its room already.
+    pub is_full: bool,
+    /// How often Redis has exited because the volume was full.
+    exits: u32,
+    /// A fault: this volume has replaced the one on which the running Redis has opened its files.
+    pub(crate) is_unused: bool,
     /// Redis is shut down when its sidecar has exited.
     pub(crate) stops_redis: bool,
 }
@@ -56,6 +63,9 @@ impl Default for SimVolume {
             rescue_fails: false,
             delay: 8 * MS,
             failing: false,
+            is_full: false,
+            exits: 0,
+            is_unused: false,
             stops_redis: false,
         }
     }
@@ -74,7 +84,7 @@ impl World {
         let (now, machine) = (self.now, &mut self.hosts[host]);
         let (volume, redis) = (&mut machine.volume, &machine.redis);
         let rewrites = volume.rewritten_at.is_some_and(|at| now < at);
-        let has_volume = self.config.persistence.is_some() && !machine.outside;
+        let has_volume = self.config.persistence.is_some() && !machine.outside && !volume.is_unused;
         if !has_volume || !redis.alive || redis.is_loading() || rewrites {
             return false;
         }
@@ -88,13 +98,46 @@ impl World {
     /// A new Redis process loads the files, if there are any.
     pub(crate) fn load_files(&mut self, host: usize) {
         let volume = &mut self.hosts[host].volume;
-        volume.rewritten_at = None;
+        (volume.rewritten_at, volume.is_unused) = (None, false);
         let files = volume.files;
         if !files.is_empty() {
-            let (shortest, longest) = self.config.load_time;
-            let duration = self.rng.between(shortest, longest);
+            let duration = self.draw_load_time(host);
             self.load_from_disk(host, files, duration);
         }
+    }
+
+    /// Redis flushes its data for a full sync that fails. It leaves its files as they are until a
+    /// full sync succeeds, or it is promoted.
+    pub(crate) fn switch_files_off(&mut self, host: usize) {
+        self.write_files(host);
+        self.hosts[host].volume.rewritten_at = Some(Micros::MAX);
+    }
+
+    /// A promotion after a failed full sync rewrites the files with what Redis has in memory.
+    pub(crate) fn switch_files_on(&mut self, host: usize) {
+        if self.has_flushed(host) {
+            self.hosts[host].volume.rewritten_at = Some(self.now + self.config.rewrite_time.0);
+        }
+    }
+
+    /// Whether Redis has flushed its data for a full sync that has failed.
+    pub fn has_flushed(&self, host: usize) -> bool {
+        self.hosts[host].redis.alive && self.hosts[host].volume.rewritten_at == Some(Micros::MAX)
+    }
+
+    /// With `appendfsync always`, Redis exits if it cannot append a write. Kubernetes restarts it at
+    /// once, then after 10 s, and then doubles that time. Returns whether Redis has exited.
+    pub(crate) fn exits_on_full_disk(&mut self, host: usize) -> bool {
+        let volume = &mut self.hosts[host].volume;
+        if !volume.is_full || self.config.persistence != Some(Fsync::Always) {
+            return false;
+        }
+        let delay = if volume.exits == 0 { SEC } else { (5 * SEC) << volume.exits.min(6) };
+        volume.exits += 1;
+        self.log(host, || "redis cannot write its AOF".into());
+        self.crash_redis(host);
+        self.schedule_in(delay, SimEvent::RestartRedis { host });
+        true
     }
 
     /// Redis flushes its data for a full sync, and will rewrite the files when it has loaded.
@@ -185,13 +228,14 @@ impl World {
         let machine = &mut self.hosts[host];
         let (volume, redis) = (&mut machine.volume, &machine.redis);
         let is_ready = is_written && redis.is_serving(self.now);
+        let is_failing = volume.failing || volume.is_unused;
         let result = match &order {
             _ if redis.run_id != run_id => VolumeResult::Postponed,
-            VolumeOrder::Rescue { keep } if volume.failing || volume.rescue_fails => {
+            VolumeOrder::Rescue { keep } if is_failing || volume.rescue_fails || volume.is_full => {
                 volume.unsaved.extend((!keep).then_some(redis.data));
                 VolumeResult::Failed
             }
-            _ if volume.failing => VolumeResult::Failed,
+            _ if is_failing => VolumeResult::Failed,
             VolumeOrder::Write(_) if !is_ready => VolumeResult::Postponed,
             VolumeOrder::Write(record) => {
                 volume.record = Some(record.clone());
@@ -274,10 +318,17 @@ impl World {
         }
     }
 
-    /// Replaces the volume of a host that is switched off by an empty one.
+    /// Replaces the volume by an empty one. A running Redis uses that only after a restart.
     pub fn lose_volume(&mut self, host: usize) {
-        self.replace_volume(host, SimVolume::default());
+        let is_unused = self.hosts[host].redis.alive;
+        self.replace_volume(host, SimVolume { is_unused, ..SimVolume::default() });
         self.log(host, || "its volume is lost".into());
+    }
+
+    /// Deletes the files of a Redis that does not run. The sidecar then finds its record void.
+    pub fn delete_files(&mut self, host: usize) {
+        let volume = &mut self.hosts[host].volume;
+        (volume.files, volume.synced, volume.record) = (Dataset::EMPTY, Dataset::EMPTY, None);
     }
 
     /// Cuts the power of all machines. In some runs a volume is lost too, if all are recorded.

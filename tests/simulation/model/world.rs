@@ -20,6 +20,7 @@ use crate::invariants::Invariants;
 use crate::network::{Network, SentFrame, SimDns};
 use crate::operations::Operations;
 use crate::people::People;
+use crate::redis::BACKLOG_BYTES;
 use crate::rng::Rng;
 use crate::status::{HiddenObstacles, StatusChecks};
 use crate::volumes::Fsync;
@@ -46,6 +47,8 @@ pub struct SimConfig {
     pub transfer_time: (Micros, Micros),
     /// How long a replica then takes to load the file.
     pub load_time: (Micros, Micros),
+    /// `repl-backlog-size`
+    pub backlog_bytes: u64,
     /// How long the clients of a stopping sidecar take to leave.
     pub drain_time: (Micros, Micros),
     /// How long a sidecar collects further inputs before it runs a turn of the election. A real
@@ -99,6 +102,9 @@ pub struct SimConfig {
     pub hidden_obstacles: HiddenObstacles,
     /// A replica waits for its full sync while the master sends the file of another one.
     pub one_transfer_at_a_time: bool,
+    /// Markers and parts of the stream that wait behind a fault are dropped when later ones cover
+    /// them. Where faults last for minutes, their retries would be nearly all events.
+    pub drops_waiting_data: bool,
     pub ablation: Ablation,
 }
 
@@ -110,6 +116,7 @@ impl SimConfig {
             first_ip: 1,
             transfer_time: (5 * MS, 30 * MS),
             load_time: (5 * MS, 30 * MS),
+            backlog_bytes: BACKLOG_BYTES,
             drain_time: (0, 2 * SEC),
             input_batch_delay: seed % 2 * 600,
             write_interval: 40 * MS,
@@ -135,6 +142,7 @@ impl SimConfig {
             trusts_overtaken_markers: false,
             hidden_obstacles: HiddenObstacles::default(),
             one_transfer_at_a_time: false,
+            drops_waiting_data: false,
             ablation: Default::default(),
         }
     }
@@ -349,6 +357,7 @@ impl World {
             SimEvent::PeriodicChecks => self.run_periodic_checks(),
             SimEvent::ThawSidecar { host } => self.thaw_sidecar(host),
             SimEvent::ThawRedis { host } => self.thaw_redis(host),
+            SimEvent::RestartRedis { host } => self.start_redis(host),
         }
     }
 }
@@ -535,6 +544,9 @@ pub(crate) enum SimEvent {
         host: usize,
     },
     ThawRedis {
+        host: usize,
+    },
+    RestartRedis {
         host: usize,
     },
 }

@@ -1,0 +1,89 @@
+//! The search over lasting states (`model/lasting_states.rs`), and the tools to examine a failing
+//! case.
+
+use std::collections::BTreeMap;
+
+use hive_simulation::lasting_states::{Case, Mode, search};
+
+use crate::seeded_runs::{env_number, first_seed};
+
+type NamedSearch = (&'static str, fn(u64) -> Case);
+
+/// The values of `HIVE_SIM_PLAN`.
+const SEARCHES: [NamedSearch; 4] = [
+    ("combinations", Case::combination),
+    ("available", |seed| Case::random(Mode::Available, seed)),
+    ("durable", |seed| Case::random(Mode::Durable, seed)),
+    ("persistent", |seed| Case::random(Mode::Persistent, seed)),
+];
+
+fn search_by_name(name: &str) -> fn(u64) -> Case {
+    let found = SEARCHES.iter().find(|(known, _)| *known == name);
+    let names = SEARCHES.map(|(name, _)| name);
+    found.unwrap_or_else(|| panic!("set HIVE_SIM_PLAN to one of {names:?}")).1
+}
+
+fn replay_command(name: &str, seed: u64) -> String {
+    format!(
+        "HIVE_SIM_PLAN={name} HIVE_SIM_SEED={seed} cargo simulate show_state -- --ignored --nocapture"
+    )
+}
+
+/// Runs `HIVE_SIM_STATES` seeds, or else `all`, and reports each kind of violation.
+fn assert_search_passes(name: &str, all: u64) {
+    let (first, seeds) = (first_seed(), env_number("HIVE_SIM_STATES").unwrap_or(all));
+    let outcomes = search(first, seeds, search_by_name(name));
+    let mut steps: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut violations: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for (seed, outcome) in &outcomes {
+        outcome.steps.iter().for_each(|code| *steps.entry(code.entry().id).or_default() += 1);
+        if let Some(text) = &outcome.violation {
+            let kind = text.split([':', '\n']).next().and_then(|it| it.split(" at ").next());
+            violations.entry(kind.unwrap_or(text)).or_default().push(*seed);
+        }
+    }
+    let recoveries: usize = outcomes.iter().map(|(_, outcome)| outcome.recoveries).sum();
+    println!(
+        "{name}: {seeds} seeds from {first}, {recoveries} states needed no person, steps {steps:?}"
+    );
+    let report = violations.iter().map(|(kind, seeds)| {
+        let (count, examples) = (seeds.len(), &seeds[..seeds.len().min(12)]);
+        format!("{kind}: {count} seeds, first {examples:?}\n  {}\n", replay_command(name, seeds[0]))
+    });
+    assert!(violations.is_empty(), "{}", report.collect::<String>());
+    assert!(seeds < 20 || (recoveries > 0 && !steps.is_empty()), "a promise was never tested");
+}
+
+#[test]
+#[ignore = "it finds faults that are not fixed yet"]
+fn every_combination_of_redis_and_sidecar_recovers() {
+    assert_search_passes("combinations", Case::COMBINATIONS);
+}
+
+#[test]
+#[ignore = "it finds faults that are not fixed yet"]
+fn an_available_hive_recovers() {
+    assert_search_passes("available", 5_000);
+}
+
+#[test]
+#[ignore = "it finds faults that are not fixed yet"]
+fn a_durable_hive_recovers() {
+    assert_search_passes("durable", 5_000);
+}
+
+#[test]
+#[ignore = "it finds faults that are not fixed yet"]
+fn a_persistent_hive_recovers() {
+    assert_search_passes("persistent", 5_000);
+}
+
+#[test]
+#[ignore = "a tool: the message of a failed search has the command"]
+fn show_state() {
+    let name = std::env::var("HIVE_SIM_PLAN").unwrap_or_default();
+    let case = search_by_name(&name)(env_number("HIVE_SIM_SEED").unwrap_or(0));
+    let outcome = case.run(true);
+    println!("{}\n{case:?}", outcome.log);
+    assert_eq!(outcome.violation, None);
+}
