@@ -264,7 +264,8 @@ impl Facts {
         let rounds = u32::try_from(all.div_ceil(probe_batch_size(all))).unwrap_or(u32::MAX);
         let max_age = PEER_PROBE_VALIDITY + PEER_PROBE_INTERVAL * rounds;
         let usable = |addr: RedisAddr| match self.watch.current() {
-            Some(watched) if watched.master.addr == addr => {
+            // The connection to a master that has restarted says nothing about its new process.
+            Some(watched) if watched.master.addr == addr && watched.replaced_at().is_none() => {
                 let heard = watched
                     .heard_at()
                     .is_some_and(|at| now.since(at) < self.settings.heartbeat_interval * 4);

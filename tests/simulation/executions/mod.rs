@@ -20,6 +20,7 @@ pub mod pause;
 pub mod people;
 pub mod quorum;
 pub mod reach;
+pub mod recovery;
 pub mod restore;
 pub mod resumed_writes;
 pub mod site_takeover;

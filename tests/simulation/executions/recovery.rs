@@ -1,0 +1,32 @@
+//! States in which the parts of members have failed separately, and stay so. The search over lasting
+//! states has found them; each test is the shortest way into one.
+
+use hive_simulation::network::PathState;
+use hive_simulation::outages::VOLUME_WAIT;
+use hive_simulation::scenario::{A, B, C, run_scenario};
+use hive_simulation::world::{SEC, World};
+
+use super::volumes::{durable_volumes, start};
+
+/// Fails unless a write through this host succeeds in time, and the master has all earlier ones.
+fn assert_serves_without_loss(w: &mut World, host: usize, seconds: u64) {
+    assert!(w.await_write(host, seconds * SEC), "writes stay down");
+    let leadership = w.running_sidecar(host).observed.leadership.expect("it has a leader");
+    let master = w.host_of_run(leadership.master.run_id).expect("the master runs");
+    assert_eq!(w.history.lost(w.data(master)), 0, "acknowledged writes are lost");
+}
+
+/// The peers still watch the master's old process, which says nothing about its new one.
+#[test]
+fn every_redis_restarts_beside_its_running_sidecar() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, early, late] = start(w);
+        (A..=C).for_each(|host| w.crash_redis(host));
+        w.start_redis(master);
+        w.start_redis(early);
+        w.run_for(20 * SEC);
+        assert!(!w.running_sidecar(master).election.status().redis_unreachable);
+        w.start_redis(late);
+        assert_serves_without_loss(w, master, 3);
+    });
+}
