@@ -17,6 +17,7 @@ pub(crate) struct OwnRole {
     /// node (rule 2.6).
     master_term: Option<Term>,
     stopping: bool,
+    is_needed: bool,
 }
 
 impl Facts {
@@ -30,7 +31,7 @@ impl Facts {
             role.leaderless_since = self.clock.wall();
         }
         match leadership {
-            Some(_) => role.last_leadership = leadership,
+            Some(_) => (role.last_leadership, role.is_needed) = (leadership, false),
             None => role.leader_lost_at = now,
         }
     }
@@ -65,6 +66,7 @@ impl OwnRole {
             epoch: (Epoch(0), now),
             master_term: None,
             stopping: false,
+            is_needed: false,
         }
     }
 
@@ -142,6 +144,16 @@ impl OwnRole {
         if let Some(own) = self.own_leadership() {
             self.master_term = Some(self.master_term.unwrap_or_default().with_epoch(own.epoch));
         }
+    }
+
+    /// Notes that the other nodes cannot elect a leader without the local copy.
+    pub(crate) fn record_needed(&mut self) {
+        self.is_needed = true;
+    }
+
+    /// Whether a candidate has withdrawn for the local copy since this node last had a leader.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.is_needed
     }
 
     pub(crate) fn record_stop_signal(&mut self) {

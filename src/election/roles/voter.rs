@@ -17,8 +17,7 @@ use crate::frame::{
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::copy_summaries;
 use crate::rules::compat::RankingVersion;
-use crate::rules::{candidacy, compat, ranking, surviving_master};
-use crate::timers::PROMOTION_RETRY_DELAY;
+use crate::rules::{candidacy, compat, ranking, successor, surviving_master};
 use crate::{Election, Epoch, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings, Time};
 
 /// The sender of a vote request, the request, and when it arrived.
@@ -306,8 +305,8 @@ impl Election {
         self.facts.step_downs.record(step_down, self.facts.now());
     }
 
-    /// Releases the vote if its candidate has withdrawn the request. If it withdrew for the local copy,
-    /// the hive needs that copy, so a failed promotion only delays the next attempt (rule 2.6).
+    /// Releases the vote if its candidate has withdrawn the request. A candidate passes over a node
+    /// that ranks last if it can, so if it withdrew for this one, the hive needs its copy (rule 2.6).
     pub(crate) fn record_vote_withdrawal(
         &mut self,
         from: NodeId,
@@ -316,9 +315,10 @@ impl Election {
         self.voter.withdraw(from, withdrawal.epoch);
         self.lease.release_vote_lease(from, withdrawal.epoch);
         if withdrawal.better_candidate == Some(self.facts.settings.me)
-            && !self.facts.orders.promotion_failed_within(PROMOTION_RETRY_DELAY, self.facts.now())
+            && self.facts.leadership().is_none()
+            && successor::promotion_obstacle(&self.facts, &self.sync).is_some()
         {
-            self.facts.orders.forget_failed_promotion();
+            self.facts.role.record_needed();
         }
     }
 }

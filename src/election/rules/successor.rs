@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use crate::facts::Facts;
 use crate::frame::Heartbeat;
 use crate::rules::{CandidateRank, SyncReplicas, ranking, sync_replicas, volume};
-use crate::timers::PROMOTION_FAILURE_RETENTION;
+use crate::timers::{PROMOTION_FAILURE_RETENTION, PROMOTION_RETRY_DELAY};
 use crate::{DataCopy, NodeId};
 
 /// How a node would take over. Each way needs what the ways before it need, unless it says otherwise.
@@ -157,12 +157,15 @@ pub(crate) fn objection(
 }
 
 pub(crate) fn promotion_obstacle(facts: &Facts, sync: &SyncReplicas) -> Option<PromotionObstacle> {
-    let has_failed = facts.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, facts.now());
+    // If the others cannot do without this copy, no node would lead while this one ranks last.
+    let is_needed = facts.role.is_needed();
+    let retention = if is_needed { PROMOTION_RETRY_DELAY } else { PROMOTION_FAILURE_RETENTION };
+    let has_failed = facts.orders.promotion_failed_within(retention, facts.now());
     let obstacles = [
-        (facts.is_redis_unreachable(), PromotionObstacle::Unreachable),
+        (facts.is_redis_unreachable() && !is_needed, PromotionObstacle::Unreachable),
         (facts.is_restoring() || facts.has_abandoned_load(), PromotionObstacle::LoadsOtherData),
         (has_failed, PromotionObstacle::FailedRecently),
-        (sync.cannot_confirm_writes(facts), PromotionObstacle::CannotConfirm),
+        (sync.cannot_confirm_writes(facts) && !is_needed, PromotionObstacle::CannotConfirm),
         (facts.is_passed_over(), PromotionObstacle::Discarded),
     ];
     obstacles.into_iter().find_map(|(applies, obstacle)| applies.then_some(obstacle))

@@ -30,3 +30,20 @@ fn every_redis_restarts_beside_its_running_sidecar() {
         assert_serves_without_loss(w, master, 3);
     });
 }
+
+/// The others cannot use the Redis with the best volume, and cannot begin an epoch without it. They
+/// must not withdraw in its favour again and again while its node ranks itself last.
+#[test]
+fn a_node_that_ranks_last_leads_if_the_others_withdraw_for_it() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, second, third] = start(w);
+        (A..=C).for_each(|host| w.crash_redis(host));
+        w.lose_volume(third);
+        (A..=C).for_each(|host| w.block_redis_port(host, master, PathState::Refused));
+        [master, second].iter().for_each(|host| w.start_redis(*host));
+        w.run_for(15 * SEC);
+        assert!(w.running_sidecar(master).election.status().redis_unreachable);
+        w.start_redis(third);
+        w.expect(3 * SEC, "the node with the best volume leads", |w| w.leads(master));
+    });
+}
