@@ -2,7 +2,7 @@
 //! when it starts by itself, or what `redis-hive start-without` would lose. A person decides about
 //! data by these sentences.
 
-use hive_election_api::{CopyState, DataCopy, ElectionStatus, WaitKind};
+use hive_election_api::{DataCopy, ElectionStatus, WaitKind};
 
 use crate::problem::{Code, Problem};
 
@@ -22,7 +22,7 @@ pub(crate) fn awaited_disks_problem(
     let is_complete = view.volume.as_ref().is_some_and(|volume| volume.missing.is_empty());
     if view.leadership.is_some()
         || (has_conflict && is_complete)
-        || disks.iter().any(|(_, copy)| is_running(copy))
+        || disks.iter().any(|(_, copy)| copy.is_running())
     {
         return None;
     }
@@ -87,7 +87,7 @@ pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> 
     let missing: Vec<&str> = absent.chain(silent.iter().map(|it| &*it.membership.name)).collect();
     let stops_writes = match view.leadership {
         Some(_) => sync.confirming < sync.required_copies && !uncounted.is_empty(),
-        None => copies.iter().any(|(_, copy, _)| is_running(copy)),
+        None => copies.iter().any(|(_, copy, _)| copy.is_running()),
     };
     let effect = match &*uncounted {
         "" => String::new(),
@@ -95,10 +95,6 @@ pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> 
     };
     (stops_writes && !missing.is_empty() && members.counted >= view.quorum as usize)
         .then(|| Problem::new(Code::WaitsForMembers, &[&missing.join(" and "), obstacle, &effect]))
-}
-
-fn is_running(copy: &DataCopy) -> bool {
-    copy.state == CopyState::Complete && copy.stored.is_none()
 }
 
 fn describe_disk(name: &str, copy: &DataCopy) -> String {
@@ -126,8 +122,8 @@ mod tests {
 
     use hive_election_api::examples::{copy, election_status, peer};
     use hive_election_api::{
-        CopyShortage, Epoch, Member, Membership, MembershipStatus, PeerState, StoredRank,
-        SyncStatus, VolumeStatus,
+        CopyShortage, CopyState, Epoch, Member, Membership, MembershipStatus, PeerState,
+        StoredRank, SyncStatus, VolumeStatus,
     };
 
     use super::*;

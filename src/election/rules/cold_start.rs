@@ -35,8 +35,7 @@ pub(crate) fn require_disks(
     if !has_volumes || ablated!(facts, volume_any_members) {
         return Ok(());
     }
-    let present = present_members(facts, &takes_part);
-    if present.iter().any(|(_, copy)| copy.is_running()) {
+    if has_running_copy(facts, &takes_part) {
         return Ok(());
     }
     if !stored_copy::conflicting_data_sets(facts, sync).is_empty() {
@@ -53,6 +52,7 @@ pub(crate) fn require_disks(
             missing.join(" or ")
         )));
     }
+    let present = present_members(facts, &takes_part);
     let with_keys = present.iter().filter(|(_, copy)| copy.info.keys > 0);
     let rivals: Vec<&str> =
         with_keys.map(|(name, _)| *name).filter(|name| !facts.starts_without(name)).collect();
@@ -82,9 +82,9 @@ pub(crate) fn time_to_start(
     sync: &SyncReplicas,
     takes_part: impl Fn(NodeId) -> bool,
 ) -> Option<Duration> {
-    let is_enough = sync.has_enough_volumes(facts, takes_part)
+    let is_enough = sync.has_enough_volumes(facts, &takes_part)
         && quorum::unreachable_reason(facts).is_none()
-        && facts.all_copies().all(|copy| !copy.is_running())
+        && !has_running_copy(facts, takes_part)
         && stored_copy::conflicting_data_sets(facts, sync).is_empty();
     let mut arrivals: Vec<Time> =
         facts.reachable().map(|(_, peer, _)| peer.first_heard_at).collect();
@@ -93,6 +93,11 @@ pub(crate) fn time_to_start(
     let left = MISSING_VOLUMES_TIMEOUT
         .saturating_sub(facts.elapsed(met_at.max(facts.role.leader_lost_at())));
     is_enough.then_some(if ablated!(facts, volume_starts_at_once) { Duration::ZERO } else { left })
+}
+
+/// A copy whose Redis hangs does not count here, because it takes no part in an election.
+fn has_running_copy(facts: &Facts, takes_part: impl Fn(NodeId) -> bool) -> bool {
+    present_members(facts, takes_part).iter().any(|(_, copy)| copy.is_running())
 }
 
 fn is_member_loading(facts: &Facts) -> bool {

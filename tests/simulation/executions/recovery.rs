@@ -47,3 +47,18 @@ fn a_node_that_ranks_last_leads_if_the_others_withdraw_for_it() {
         w.expect(3 * SEC, "the node with the best volume leads", |w| w.leads(master));
     });
 }
+
+/// A copy that hangs takes no part in an election, so it must not count as a running one either.
+#[test]
+fn two_volumes_start_beside_a_hung_redis() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, second, hung] = start(w);
+        w.freeze_redis(hung, 100 * SEC);
+        w.run_for(SEC);
+        [master, second].iter().for_each(|host| w.crash_node(*host));
+        w.start_hosts(&[master, second]);
+        assert_serves_without_loss(w, master, VOLUME_WAIT / SEC + 3);
+        w.thaw_redis(hung);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
