@@ -7,12 +7,8 @@ use hive_election_api::{DataCopy, ElectionStatus, WaitKind};
 use crate::problem::{Code, Problem};
 
 /// Only the node with the best copy notes that it waits for disks, so the other nodes find that out
-/// from the same facts. `fsync_always`: the local Redis has `appendfsync always`.
-pub(crate) fn awaited_disks_problem(
-    view: &ElectionStatus,
-    own_name: &str,
-    fsync_always: bool,
-) -> Option<Problem> {
+/// from the same facts.
+pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Option<Problem> {
     let peers = view.peers.iter().filter(|peer| peer.reachable && peer.redis_responsive);
     let peers = peers.filter_map(|peer| Some((peer.membership.name.as_str(), peer.copy?)));
     let own = view.copy.filter(|_| view.redis_responsive).map(|copy| (own_name, copy));
@@ -49,17 +45,11 @@ pub(crate) fn awaited_disks_problem(
         };
         return Some(Problem::new(Code::StartsSoon, &[&time, &members, &contents]));
     }
-    // A disk without a record has lost what it had confirmed, like a missing one.
-    let unusable = missing.len() + disks.iter().filter(|(_, it)| it.stored.is_none()).count();
-    let is_tolerated = view.sync.is_some_and(|sync| unusable <= sync.replicas as usize);
+    // If the records proved that these disks have every acknowledged write, the hive would start by
+    // itself. The settings prove nothing: the writes may have been made under other ones.
     let recorded = disks.iter().filter_map(|(name, copy)| Some((name, copy, copy.stored?)));
     let loss = match recorded.max_by_key(|(_, copy, stored)| (copy.term, copy.offset, *stored)) {
         None => "all that is missing, which may be all data".to_owned(),
-        Some(_) if is_tolerated && fsync_always => {
-            "no write that was acknowledged with --sync-replicas and `appendfsync always`, unless \
-             a volume was set back to a snapshot"
-                .to_owned()
-        }
         Some((name, _, stored)) if stored.was_master => {
             format!("only the writes of a master that has replaced {name}, if there was one")
         }
@@ -135,7 +125,7 @@ mod tests {
     }
 
     /// The sentence of n1, which reaches n2 and misses n3.
-    fn sentence(modify: fn(&mut ElectionStatus), fsync_always: bool) -> String {
+    fn sentence(modify: fn(&mut ElectionStatus)) -> String {
         let membership = Membership { name: "n2".to_owned(), ..Membership::default() }.into();
         let mut view = ElectionStatus {
             leadership: None,
@@ -147,7 +137,7 @@ mod tests {
             ..election_status(3, 3)
         };
         modify(&mut view);
-        awaited_disks_problem(&view, "n1", fsync_always).map(String::from).unwrap_or_default()
+        awaited_disks_problem(&view, "n1").map(String::from).unwrap_or_default()
     }
 
     fn empty(copy: &mut Option<DataCopy>) {
@@ -158,13 +148,13 @@ mod tests {
     #[test]
     fn the_missing_member_the_disks_and_the_loss_are_named() {
         assert_eq!(
-            sentence(|_| {}, false),
+            sentence(|_| {}),
             "the hive waits for the disk of n3, which may have the newest data. In reach: n1 has 7 keys, \
              up to offset 900 as a replica in epoch 4; n2 has 7 keys, up to offset 950 as a replica in \
              epoch 4. `redis-hive start-without n3` would lose the writes that n2 had not stored, and \
              those of any later master: its master is missing"
         );
-        let with_master = sentence(|it| it.copy = stored(1, 950, true), false);
+        let with_master = sentence(|it| it.copy = stored(1, 950, true));
         assert!(
             with_master.contains("only the writes of a master that has replaced n1"),
             "{with_master}"
@@ -172,16 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn no_loss_is_promised_only_if_enough_disks_have_records() {
-        assert!(sentence(|_| {}, true).contains("would lose no write"));
-        assert!(sentence(|it| it.sync = None, true).contains("would lose the writes"));
-        let one_empty = sentence(|it| empty(&mut it.copy), true);
+    fn an_empty_disk_is_named() {
+        let one_empty = sentence(|it| empty(&mut it.copy));
         assert!(one_empty.contains("n1 is empty") && one_empty.contains("would lose the writes"));
         let both_empty = |it: &mut ElectionStatus| {
             empty(&mut it.copy);
             empty(&mut it.peers[0].copy);
         };
-        assert!(sentence(both_empty, true).ends_with("may be all data"));
+        assert!(sentence(both_empty).ends_with("may be all data"));
     }
 
     #[test]
@@ -189,15 +177,15 @@ mod tests {
         fn starts_in(view: &mut ElectionStatus, seconds: u64) {
             view.volume.iter_mut().for_each(|it| it.starts_in = Some(Duration::from_secs(seconds)));
         }
-        let text = sentence(|it| starts_in(it, 12), true);
+        let text = sentence(|it| starts_in(it, 12));
         let start = "the hive starts by itself in 12 s, without the disk of n3. In reach: n1 has 7";
         assert!(text.starts_with(start) && !text.contains("start-without"), "{text}");
-        assert!(sentence(|it| starts_in(it, 0), true).contains("by itself in 0 s"));
+        assert!(sentence(|it| starts_in(it, 0)).contains("by itself in 0 s"));
         let loads = |it: &mut ElectionStatus| {
             starts_in(it, 0);
             it.peers[0].copy.iter_mut().for_each(|copy| copy.info.loading = true);
         };
-        assert!(sentence(loads, true).contains("as soon as the disks in reach are loaded"));
+        assert!(sentence(loads).contains("as soon as the disks in reach are loaded"));
     }
 
     /// n1 has the master, n2 is in sync but does not count, and n3 is missing.
@@ -250,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_hive_with_a_running_copy_or_all_members_waits_for_no_disk() {
-        assert_eq!(sentence(|it| it.copy = Some(copy(1, Some(3))), true), "");
-        assert_eq!(sentence(|it| it.volume = Some(VolumeStatus::default()), true), "");
+        assert_eq!(sentence(|it| it.copy = Some(copy(1, Some(3)))), "");
+        assert_eq!(sentence(|it| it.volume = Some(VolumeStatus::default())), "");
     }
 }

@@ -75,7 +75,7 @@ impl HiveSettings {
             obstacles.filter_map(|it| write_problem(it, view, is_standby)).collect();
         problems.extend(requested_states(view));
         problems.extend(waiting_problem(view, me));
-        problems.extend(awaited_disks_problem(view, &self.member_name, writes.fsyncs_always));
+        problems.extend(awaited_disks_problem(view, &self.member_name));
         problems.extend(awaited_members_problem(view));
         problems.extend(unrecorded_voters_problem(view).filter(|_| writes.fsyncs_always));
         problems.extend(stored_copy_problems(view, &self.member_name));

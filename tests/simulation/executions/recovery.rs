@@ -62,3 +62,27 @@ fn two_volumes_start_beside_a_hung_redis() {
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// The master has served alone, so the volume of the replica lacks acknowledged writes.
+#[test]
+fn status_promises_only_what_the_records_prove() {
+    let preferred = |config: &mut hive_simulation::world::SimConfig| {
+        durable_volumes(config);
+        config.sync_preferred = true;
+    };
+    run_scenario(3, preferred, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        let master = w.agreed_master().expect("the nodes agree");
+        let replica = A + B - master;
+        w.write_some(master, 10);
+        w.stop_node(replica);
+        w.expect(10 * SEC, "the replica has stopped", |w| w.hosts[replica].sidecar.is_none());
+        assert!(w.await_write(master, SEC));
+        w.power_off(master);
+        w.start_node(replica);
+        w.run_for(3 * SEC);
+        let first = w.read_status(replica).remove(0).problem;
+        assert!(first.contains("would lose the writes that"), "{first}");
+    });
+}
