@@ -207,9 +207,10 @@ impl Facts {
     /// The stored copy that the local Redis continues now, if any.
     pub(crate) fn continued_copy(&self) -> Option<StoredCopy> {
         let info = self.local.info()?;
-        self.local_metadata()?
-            .copy
-            .filter(|copy| [info.replid, info.replid2].contains(&copy.replid))
+        // The copy that the metadata describes as the next one may have arrived since.
+        let StoredMetadata { copy, next_copy, .. } = self.local_metadata()?;
+        let mut copies = copy.into_iter().chain(next_copy.filter(|next| !next.replid.is_none()));
+        copies.find(|copy| [info.replid, info.replid2].contains(&copy.replid))
     }
 
     /// Whether the metadata of this run of the local Redis has been read.

@@ -273,11 +273,13 @@ impl SyncReplicas {
             return false;
         };
         let is_recorded = facts.local_metadata().is_none() && recorded_count::is_proved(facts);
-        if is_recorded && info.loading {
+        let stored = facts.local_metadata().and_then(|metadata| metadata.sync);
+        let has_counted = stored.is_some_and(|stored| !stored.lost);
+        // Only a Redis that has finished loading shows which copy it has.
+        if info.loading && (is_recorded || has_counted) {
             return false;
         }
-        let stored = facts.local_metadata().and_then(|metadata| metadata.sync);
-        let is_kept = facts.continued_copy().is_some() && stored.is_some_and(|stored| !stored.lost);
+        let is_kept = has_counted && facts.continued_copy().is_some();
         let counts = copy_state(&info) == CopyState::Complete && (is_kept || is_recorded);
         self.recovered_run = Some(info.run_id);
         self.copy = if counts { CopyCount::Counts } else { CopyCount::Lost };
@@ -350,7 +352,11 @@ impl SyncReplicas {
         if retiring && sync.is_some_and(|sync| sync.lost) {
             self.mark_copy_lost();
         }
-        let Some(leadership) = facts.leadership().filter(|_| !self.copy.counts()) else { return };
+        // While a Redis hangs or loads, its metadata may still show that the copy counts. With
+        // `--sync-mode preferred` the master must not continue alone until then.
+        let is_lost =
+            !self.copy.counts() && (self.recovered_run.is_some() || facts.local.is_gone());
+        let Some(leadership) = facts.leadership().filter(|_| is_lost) else { return };
         // A retired copy stays lost, so writes must not wait for it in a new epoch either.
         if self.copy == CopyCount::Lost || (retiring && !self.copy.is_lost_in(leadership.epoch)) {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows

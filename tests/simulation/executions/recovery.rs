@@ -86,3 +86,24 @@ fn status_promises_only_what_the_records_prove() {
         assert!(first.contains("would lose the writes that"), "{first}");
     });
 }
+
+/// The metadata in Redis shows that the copy is not lost, but which copy it has only after the load.
+#[test]
+fn a_sidecar_restarts_during_a_full_sync_while_the_third_member_is_dead() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, replica, dead] = start(w);
+        w.power_off(dead);
+        w.crash_redis(replica);
+        w.start_redis(replica);
+        w.hosts[replica].slow_load = Some(5 * SEC);
+        w.expect(3 * SEC, "the full sync is loaded", |w| {
+            w.hosts[replica].redis.is_loading() && !w.is_detached(replica)
+        });
+        // The restart comes during the load, or before the first record of the new copy.
+        w.run_up_to(6 * SEC);
+        w.crash_sidecar(replica);
+        w.run_up_to(2 * SEC);
+        w.start_sidecar(replica);
+        assert_serves_without_loss(w, master, 8);
+    });
+}
