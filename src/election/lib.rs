@@ -413,9 +413,7 @@ impl Election {
     }
 
     fn record_local_info(&mut self, info: ReplicationInfo, now: Time) {
-        if self.facts.local.run_id().is_some_and(|run_id| run_id != info.run_id) {
-            self.record_local_gone();
-        }
+        self.forget_other_run(info.run_id);
         if !self.facts.has_read_volume(info.run_id) {
             return;
         }
@@ -424,6 +422,12 @@ impl Election {
         self.facts.record_info_with_volume(info, now);
         if sync_started {
             self.facts.record_sync_origin(None);
+        }
+    }
+
+    fn forget_other_run(&mut self, run_id: RunId) {
+        if self.facts.local.run_id().is_some_and(|known| known != run_id) {
+            self.record_local_gone();
         }
     }
 
@@ -552,6 +556,8 @@ impl Election {
     fn record_volume_input(&mut self, input: VolumeInput, now: Time) {
         match input {
             VolumeInput::Read { run_id, record } => {
+                // A tick before the first `INFO` would record the old copy for the new files.
+                self.forget_other_run(run_id);
                 if self.facts.record_volume_read(run_id, record) {
                     (self.recorder, self.rescue) = Default::default();
                 }

@@ -107,3 +107,19 @@ fn a_sidecar_restarts_during_a_full_sync_while_the_third_member_is_dead() {
         assert_serves_without_loss(w, master, 8);
     });
 }
+
+/// The sidecar finds a new Redis in one step, and reads its record before its first `INFO`. The
+/// position of the old process must not be recorded for the files of the new one.
+#[test]
+fn a_new_redis_gets_no_record_of_the_old_one() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, ..] = start(w);
+        w.crash_redis(master);
+        w.lose_volume(master);
+        w.start_redis(master);
+        w.assert_always(SEC, "the empty volume has no record", |w| {
+            w.hosts[master].volume.record.is_none() || w.data(master).keys() > 0
+        });
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
