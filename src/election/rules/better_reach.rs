@@ -91,7 +91,11 @@ impl ReachTracker {
                 _ => None,
             }
         });
-        all.min_by_key(|(node, _)| known != Some(*node))
+        // A switchover only works to a follower that can still replicate from the local Redis.
+        let is_cut_off = |node| {
+            facts.heartbeat(node).is_none_or(|it| !it.usable_peers.contains(&facts.settings.me))
+        };
+        all.min_by_key(|(node, _)| (is_cut_off(*node), known != Some(*node)))
     }
 
     /// Whether the copy of the better connected follower has grown recently. Being in sync is not

@@ -123,3 +123,19 @@ fn a_new_redis_gets_no_record_of_the_old_one() {
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// Both replicas have a Redis that more nodes can use than the master's, but only one of them can
+/// take over without an election.
+#[test]
+fn the_leader_hands_over_to_the_replica_that_reaches_its_redis() {
+    run_scenario(3, super::one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [master, cut_off, in_sync] = super::leader_first(w, [A, B, C]);
+        let vote_requests = w.invariants.vote_requests;
+        w.start_writer(master);
+        w.block_redis_port(cut_off, master, PathState::Dropped);
+        w.expect(10 * SEC, "the master moves", |w| w.agreed_leader() == Some(in_sync));
+        assert_eq!(w.invariants.vote_requests, vote_requests, "there was an election");
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
