@@ -581,6 +581,7 @@ impl Election {
         if !self.facts.settings.persistence {
             return;
         }
+        self.facts.refresh_flushed();
         self.facts.refresh_write_level();
         self.facts.refresh_started_from(None);
         if let Some((admission, term, has_diverged)) = stored_copy::admit(&self.facts, &self.sync) {

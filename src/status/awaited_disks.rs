@@ -66,7 +66,8 @@ pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> 
     let (sync, members) = (view.sync.as_ref()?, view.members.as_ref()?);
     let obstacle = sync.epoch_obstacle.as_ref()?;
     let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness);
-    let (present, silent): (Vec<_>, Vec<_>) = peers.partition(|peer| peer.redis_responsive);
+    let (present, silent): (Vec<_>, Vec<_>) =
+        peers.partition(|peer| peer.redis_responsive && peer.copy.is_some());
     let own = (view.me.ip, view.copy.filter(|_| view.redis_responsive), sync.copy_counts);
     let present = present.iter().map(|peer| (peer.node.ip, peer.copy, peer.copy_counts));
     let copies: Vec<_> =

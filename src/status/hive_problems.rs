@@ -306,6 +306,10 @@ fn copy_problems(
     let mut problems: Vec<Problem> = silent
         .map(|instance| Problem::new(Code::RedisSilent, &[&instance.ip]).with_nodes([instance.ip]))
         .collect();
+    // A Redis that answers lacks a copy only if it has flushed what its volume has.
+    let flushed = instances.iter().filter(|it| view.volume.is_some() && it.up && it.copy.is_none());
+    problems
+        .extend(flushed.map(|it| Problem::new(Code::DataFlushed, &[&it.ip]).with_nodes([it.ip])));
     if view.leadership.is_none() {
         return problems;
     }

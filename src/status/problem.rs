@@ -292,7 +292,7 @@ problems! {
         means "no Redis has kept running. The hive waits without a limit, unless the disks in reach are loaded and prove that they have every acknowledged write. With `--wait-for-all-volumes` it always waits"
         advice "start the missing members. Only if they are switched off and will not return soon, run that command; it needs a quorum"
         see "operate/troubleshooting.md#the-hive-waits-for-a-disk"
-        because DataNotLoaded LoadIncomplete RedisCannotStart RedisAbsent RedisSilent;
+        because DataNotLoaded LoadIncomplete DataFlushed RedisCannotStart RedisAbsent RedisSilent;
     DisksUnranked "disks-unranked" Outage
         says "the hive does not start: {}. In reach: {}"
         means "the hive cannot tell which disk has the newest data, so a person has to choose"
@@ -309,7 +309,7 @@ problems! {
         means "a copy that is new, or whose Redis has restarted, may lack acknowledged writes. It counts only in a new epoch, which needs enough copies that count, or all members"
         advice "start the missing member. If its machine is switched off for good, start it elsewhere under the same name, with an empty volume: only writes that no other copy has are lost"
         see "operate/troubleshooting.md#writes-wait-for-a-member"
-        because PeerRefused MemberTwice MembersConflict NodeDeaf RedisSilent;
+        because PeerRefused MemberTwice MembersConflict NodeDeaf RedisSilent DataFlushed;
     NoCopies "no-copies" Outage
         says "{} cannot lead: {}"
         means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
@@ -326,7 +326,7 @@ problems! {
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf SyncRights CopySkips RedisSilent RedisIsolated CopyBehind MemberMissing;
+        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "clients get `-UNCONFIRMED` after `--hold-timeout`"
@@ -449,6 +449,12 @@ problems! {
         advice "give the user `default` the rights `~* &* +@all`, or Redis its former `databases`, and restart Redis. To continue without those writes, delete that file"
         see "operate/volumes.md#faults-of-disks"
         because ReplayDenied;
+    DataFlushed "data-flushed" Risk
+        says "the Redis of {} has discarded its data for a full sync that failed, but its volume still has that data"
+        means "that Redis confirms no writes until a full sync succeeds. While there is no master, the hive waits for its volume, and does not start empty"
+        advice "if there is no master, restart that Redis, so that it loads its volume again: `kubectl delete pod NAME`. Do not delete the volume"
+        see "operate/volumes.md#faults-of-disks"
+        because CopyFormat CopyEnds ResyncFails;
     ReplayDenied "replay-denied" Risk
         says "after a restart Redis skips the transactions and scripts in its AOF, because the user `default` may not write everything: {}"
         means "Redis replays them with the rights of that user, even if it is off. A node with a new volume does not use its Redis, and after a total outage the hive waits until that line is changed"

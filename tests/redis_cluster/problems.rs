@@ -40,7 +40,7 @@ fn in_cluster(code: Code) -> Result<&'static str, &'static str> {
         DiskFull => Ok("the volume has no room"),
         RewriteFails => Ok("the last rewrite of the AOF failed"),
         NotRecorded => Ok("the copy cannot be recorded"),
-        ResyncFails | CopyFormat | CopyEnds | SyncQueued => {
+        ResyncFails | CopyFormat | CopyEnds | SyncQueued | DataFlushed => {
             Ok("the sync with the master is not complete")
         }
         CopyBehind | CopyLags => Ok("this replica lacks recent writes"),

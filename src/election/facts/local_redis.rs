@@ -52,6 +52,8 @@ pub(crate) struct LocalRedis {
     /// Set while Redis has only loaded its copy from the volume (rule 9.3).
     stored: Option<StoredRank>,
     admission: Admission,
+    /// Redis is empty, although its volume has a record with writes (rule 9.11).
+    has_flushed: bool,
     /// With `--persistence`: what is known of the writes to the data set of this lineage.
     writes: Option<(LineageId, WriteLevel)>,
     /// The master's term, and an offset that the master had in that term. The local copy gets this
@@ -547,9 +549,10 @@ impl LocalRedis {
     }
 
     /// The copy as it is ranked and reported to other nodes. A stored copy that must not rank looks
-    /// like one without a record: empty, although it has keys.
+    /// like one without a record: empty, although it has keys. A Redis that has flushed the data of
+    /// its volume has no copy at all, not even an empty one, so that elections wait for it.
     pub(crate) fn copy(&self) -> Option<DataCopy> {
-        let copy = self.actual_copy()?;
+        let copy = self.actual_copy().filter(|_| !self.has_flushed)?;
         if self.admission.ranks() {
             return Some(copy);
         }
@@ -665,6 +668,10 @@ impl LocalRedis {
     /// Sets whether the stored copy ranks, and with which term (rule 9.10).
     pub(crate) fn admit(&mut self, admission: Admission, term: Term) {
         (self.admission, self.term) = (admission, Some(term));
+    }
+
+    pub(super) fn record_flushed(&mut self, has_flushed: bool) {
+        self.has_flushed = has_flushed;
     }
 
     pub(crate) fn record_fault(&mut self, fault: ReplicationFault) {

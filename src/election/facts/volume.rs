@@ -7,7 +7,7 @@ use crate::facts::Facts;
 use crate::timers::{RECORD_INTERVAL, RECORD_RETRY_DELAY, VOLUME_FAILURE_TIMEOUT};
 use crate::{
     Epoch, HexId, Position, Record, RedisRole, ReplicationInfo, RunId, StoredCopy, StoredRank,
-    Time, VolumeOrder, VolumeResult,
+    Time, VolumeOrder, VolumeResult, WriteLevel,
 };
 
 /// What this node knows of its volume. All but `fsyncs_always` is reset when Redis restarts.
@@ -93,6 +93,14 @@ impl Facts {
             self.local.raise_term(Some(promotion.term));
             promotion.lineage.into_iter().for_each(|lineage| self.local.set_lineage(lineage));
         }
+    }
+
+    /// Updates whether Redis has flushed the data of its volume. It does that for a full sync, and
+    /// leaves the files as they are if the load fails (rule 9.11).
+    pub(crate) fn refresh_flushed(&mut self) {
+        let has_writes = self.volume.record().is_some_and(|it| it.writes > WriteLevel::Unwritten);
+        let is_empty = self.local.actual_copy().is_some_and(|copy| !copy.has_data());
+        self.local.record_flushed(has_writes && is_empty);
     }
 
     /// Whether the record has been read for this Redis process, or there is no volume.

@@ -217,7 +217,8 @@ impl SyncReplicas {
             // Redis 6.2 looks empty while it receives a full sync. Like a copy that is loading, it
             // takes part in nothing meanwhile, and has all of its master's writes afterwards.
             let is_receiving = |it: DataCopy| it.info.syncing && !it.info.is_loading_from_sidecar();
-            let is_empty = facts.local.copy().is_some_and(|it| !it.has_data() && !is_receiving(it));
+            let copy = facts.local.copy().or(facts.local.actual_copy());
+            let is_empty = copy.is_some_and(|it| !it.has_data() && !is_receiving(it));
             if is_empty || (facts.local.is_stored() && !recorded_count::is_proved(facts)) {
                 self.mark_copy_lost();
             } else if self.copy.counts() && recorded_count::is_overruled(facts) {

@@ -3,8 +3,10 @@
 
 use hive_simulation::network::PathState;
 use hive_simulation::outages::VOLUME_WAIT;
+use hive_simulation::redis::Server;
 use hive_simulation::scenario::{A, B, C, run_scenario};
-use hive_simulation::world::{SEC, World};
+use hive_simulation::world::{SEC, SimConfig, World};
+use hive_status::problem::Code;
 
 use super::volumes::{durable_volumes, start};
 
@@ -66,7 +68,7 @@ fn two_volumes_start_beside_a_hung_redis() {
 /// The master has served alone, so the volume of the replica lacks acknowledged writes.
 #[test]
 fn status_promises_only_what_the_records_prove() {
-    let preferred = |config: &mut hive_simulation::world::SimConfig| {
+    let preferred = |config: &mut SimConfig| {
         durable_volumes(config);
         config.sync_preferred = true;
     };
@@ -137,5 +139,37 @@ fn the_leader_hands_over_to_the_replica_that_reaches_its_redis() {
         w.expect(10 * SEC, "the master moves", |w| w.agreed_leader() == Some(in_sync));
         assert_eq!(w.invariants.vote_requests, vote_requests, "there was an election");
         w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// Leaves two replicas that have flushed their data for a full sync which they cannot read, and
+/// loses the volume of their master. Returns the master and the replicas.
+fn lose_the_master_of_flushed_replicas(w: &mut World) -> [usize; 3] {
+    let hosts @ [master, one, other] = start(w);
+    w.hosts[master].redis.set_server(Server::REDIS_8_8);
+    // Redis asks for this full sync by itself, while no sidecar can prevent it.
+    for replica in [one, other] {
+        w.freeze_sidecar(replica, SEC / 2);
+        w.force_full_sync(replica);
+    }
+    w.expect(SEC, "both have flushed", |w| w.has_flushed(one) && w.has_flushed(other));
+    w.crash_node(master);
+    w.lose_volume(master);
+    w.start_node(master);
+    hosts
+}
+
+#[test]
+fn a_hive_does_not_start_empty_beside_volumes_with_writes() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, one, other] = lose_the_master_of_flushed_replicas(w);
+        w.assert_always(2 * VOLUME_WAIT, "no node leads", |w| w.leader_count() == 0);
+        let first = w.read_status(master).remove(0).problem;
+        assert_eq!(first.code, Code::DataFlushed, "{first}");
+        for replica in [one, other] {
+            w.crash_redis(replica);
+            w.start_redis(replica);
+        }
+        assert_serves_without_loss(w, master, 3);
     });
 }

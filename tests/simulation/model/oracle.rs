@@ -212,7 +212,9 @@ impl Oracle {
         let machine = &self.world.hosts[host];
         let is_volume_lost = self.mode == Mode::Persistent && machine.volume.files.is_empty();
         let volume_counts = self.mode == Mode::Persistent && !self.world.config.sync_preferred;
-        is_volume_lost || (!volume_counts && self.memory(host).is_none())
+        is_volume_lost
+            || self.world.has_flushed(host)
+            || (!volume_counts && self.memory(host).is_none())
     }
 
     fn has_data_again(&self, host: usize) -> bool {
@@ -458,6 +460,10 @@ impl Oracle {
             }
             Code::DiskFull | Code::NotRecorded | Code::RescueBlocks => {
                 any(self, &at, Oracle::repair_volume)
+            }
+            Code::DataFlushed if self.world.leader_count() == 0 => {
+                at.iter().for_each(|host| self.restart_redis(*host));
+                true
             }
             Code::CopyFormat => any(self, &at, Oracle::upgrade),
             // "Run `redis-hive status` in the pod of that node."

@@ -463,6 +463,12 @@ impl World {
         self.hosts[host].redis.stream_starts_at = Micros::MAX;
     }
 
+    /// The master closes the link of this replica, which is then too far behind to continue.
+    pub fn force_full_sync(&mut self, host: usize) {
+        self.hosts[host].redis.cached_master = false;
+        self.drop_master_link(host);
+    }
+
     fn partial_resync(&mut self, host: usize, master: usize) {
         self.check_partial_resync(host, master);
         let from = (master, self.hosts[master].redis.generation);
