@@ -6,8 +6,8 @@
 use crate::facts::Facts;
 use crate::timers::{RECORD_INTERVAL, RECORD_RETRY_DELAY, VOLUME_FAILURE_TIMEOUT};
 use crate::{
-    Epoch, HexId, Position, Record, RedisRole, ReplicationInfo, RunId, StoredCopy, StoredRank,
-    Time, VolumeOrder, VolumeResult, WriteLevel,
+    CopyState, DataCopy, Epoch, HexId, Position, Record, RedisRole, ReplicationInfo, RunId,
+    StoredCopy, StoredRank, Time, VolumeOrder, VolumeResult, WriteLevel,
 };
 
 /// What this node knows of its volume. All but `fsyncs_always` is reset when Redis restarts.
@@ -77,8 +77,7 @@ impl Facts {
         let record = self.volume.stored_record();
         let stored = record.map(|it| (it.position, it.was_master));
         if let Some((position, _)) = stored {
-            (info.replid, info.offset, info.has_backlog) = (position.replid, position.offset, true);
-            (info.replid2, info.second_offset) = (HexId::NONE, 0);
+            info = at_position(info, position);
         } else {
             self.local.end_stored_copy();
         }
@@ -101,6 +100,25 @@ impl Facts {
         let has_writes = self.volume.record().is_some_and(|it| it.writes > WriteLevel::Unwritten);
         let is_empty = self.local.actual_copy().is_some_and(|copy| !copy.has_data());
         self.local.record_flushed(has_writes && is_empty);
+    }
+
+    /// The copy in the files of the volume: the running one, which Redis appends to them, or else the
+    /// one that the record describes, whatever Redis has in memory. `None` if neither exists.
+    pub(crate) fn copy_on_volume(&self) -> Option<DataCopy> {
+        let copy = self.local.actual_copy()?;
+        if copy.is_running() {
+            return Some(copy);
+        }
+        let Record { position, was_master, .. } = *self.volume.record()?;
+        Some(DataCopy {
+            info: at_position(copy.info, position),
+            state: CopyState::Complete,
+            lineage: Some(position.lineage),
+            offset: position.offset,
+            term: Some(position.term),
+            stored: Some(StoredRank { epoch: position.epoch, was_master }),
+            ..copy
+        })
     }
 
     /// Whether the record has been read for this Redis process, or there is no volume.
@@ -147,6 +165,19 @@ impl Facts {
     /// The record of the stored copy, unless that copy must not rank.
     pub(crate) fn ranking_record(&self) -> Option<&Record> {
         self.volume.stored_record().filter(|_| self.local.admission().ranks())
+    }
+}
+
+/// The `INFO` of a Redis that has exactly the data up to this position.
+fn at_position(info: ReplicationInfo, position: Position) -> ReplicationInfo {
+    let Position { replid, offset, .. } = position;
+    ReplicationInfo {
+        replid,
+        offset,
+        has_backlog: true,
+        replid2: HexId::NONE,
+        second_offset: 0,
+        ..info
     }
 }
 

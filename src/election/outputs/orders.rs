@@ -112,14 +112,20 @@ impl Election {
         }
     }
 
-    /// Whether Redis may replicate from `source` now. If not, this does what is needed first: it
-    /// rescues the copy, and voids a record that would overstate the new data (rules 9.3, 9.9).
-    pub(crate) fn prepare_volume(&mut self, source: RedisAddr) -> bool {
-        if !self.facts.settings.persistence {
-            return true;
-        }
+    /// Whether the local Redis may execute this order now. If the order can replace the files on the
+    /// volume, this does what is needed first: it rescues them, and voids a record that would
+    /// overstate the new data (rules 9.3, 9.9).
+    fn prepare_volume(&mut self, order: RedisOrder) -> bool {
+        let is_empty = self.facts.local.actual_copy().is_some_and(|copy| !copy.has_data());
+        let source = match order {
+            _ if !self.facts.settings.persistence => return true,
+            RedisOrder::Follow(source) => Some(source),
+            // After a failed full sync, a promotion rewrites the files with what is in memory.
+            RedisOrder::Promote { .. } if is_empty && !self.facts.volume.is_stored() => None,
+            _ => return true,
+        };
         let master = self.pause.master_to_follow(&self.facts, &self.sync);
-        let master = master.filter(|master| master.addr == source);
+        let master = master.filter(|master| Some(master.addr) == source);
         if self.facts.local.admission().is_held_back() {
             return false;
         }
@@ -135,9 +141,12 @@ impl Election {
         false
     }
 
-    /// Sends an order to the local Redis, in place of any unanswered one.
-    pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
-        let Some(run_id) = self.facts.local.run_id() else { return };
+    /// Sends an order to the local Redis, in place of any unanswered one. Returns `false` if the
+    /// order has to wait for the volume, and must be given again.
+    pub(crate) fn send_local_order(&mut self, order: RedisOrder) -> bool {
+        let Some(run_id) = self.facts.local.run_id().filter(|_| self.prepare_volume(order)) else {
+            return false;
+        };
         let id = self.facts.orders.record_sent(order, self.facts.now());
         if let RedisOrder::Follow(from) = order {
             self.facts.record_sync_origin(Some(from));
@@ -149,6 +158,7 @@ impl Election {
             self.store_metadata();
         }
         self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
+        true
     }
 
     /// Sends an order to the master of this leader, and returns its id.

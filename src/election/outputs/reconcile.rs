@@ -131,13 +131,9 @@ impl Election {
         self.facts.orders.expire_pending(now);
         if let Some((order, reason)) = self.desired_order()
             && self.facts.orders.may_send(order, now)
-            && match order {
-                RedisOrder::Follow(source) => self.prepare_volume(source),
-                _ => true,
-            }
+            && self.send_local_order(order)
         {
             self.report_now(EventKind::RedisOrdered(order), reason);
-            self.send_local_order(order);
         }
     }
 

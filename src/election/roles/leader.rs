@@ -228,9 +228,10 @@ impl Election {
         let order = RedisOrder::PauseWrites { ms: LEASE_PAUSE_MS };
         if self.facts.has_local_master() {
             self.facts.orders.record_writes_paused();
-            return self.send_local_order(order);
+            self.send_local_order(order);
+        } else {
+            self.order_master(order);
         }
-        self.order_master(order);
     }
 }
 

@@ -1,6 +1,8 @@
-//! `--persistence`: the rescue of a copy (ELECTION 9.9).
+//! `--persistence`: the last guard for the files on the volume (ELECTION 9.9).
 //!
-//! Invariant: a copy is rescued before a full sync replaces it, unless the master contains it.
+//! Invariant: the files are rescued before any order replaces them, unless the master contains them.
+//! That does not depend on the election having chosen the right master, or on what Redis has in
+//! memory.
 //!
 //! Most rescues are routine: later ones displace them, and the node follows even if one fails. A
 //! copy that may have confirmed writes which the hive lacks is *kept* until a person deletes it.
@@ -25,11 +27,11 @@ pub(crate) struct RescueState {
 
 impl RescueState {
     pub(crate) fn refresh_related_runs(&mut self, facts: &Facts) {
-        let Some(own) = facts.local.actual_copy() else { return };
-        // All of this describes the copy from before the link came up.
-        if own.in_sync || own.info.link_up {
+        // All of this describes the files from before the link came up.
+        if facts.local.actual_copy().is_some_and(|own| own.in_sync || own.info.link_up) {
             *self = RescueState::default();
         }
+        let Some(own) = facts.copy_on_volume() else { return };
         for copy in facts.copies().filter(|_| own.info.is_detached()) {
             let contains = copy.info.replid == own.info.replid && copy.offset >= own.offset;
             if copy.info.is_attached() {
@@ -41,20 +43,21 @@ impl RescueState {
         }
     }
 
-    /// The rescue that has to come before the local Redis replicates from `master`, or without one,
-    /// before it loads other data.
+    /// The rescue that has to come before the files are replaced by the data of `master`, or without
+    /// one, by other data.
     pub(crate) fn required_rescue(
         &mut self,
         facts: &Facts,
         master: Option<&Master>,
     ) -> Option<VolumeOrder> {
-        let own =
-            facts.local.actual_copy().filter(|own| self.may_have_own_writes(facts, own, master))?;
-        let keep = master.is_some_and(|master| self.must_keep(facts, &own, master));
-        // A stored copy gets another position when its record is voided, but does not change.
-        let is_running = own.is_running();
-        let position =
-            if is_running { (own.info.replid, own.info.offset) } else { Default::default() };
+        let own = facts.copy_on_volume();
+        if !self.may_have_own_writes(facts, own, master) {
+            return None;
+        }
+        let keep = own.is_some_and(|own| self.must_keep(facts, &own, master));
+        // The files of a copy that does not run stay the same, even if their record is voided.
+        let running = own.filter(DataCopy::is_running);
+        let position = running.map(|it| (it.info.replid, it.info.offset)).unwrap_or_default();
         let attempt = self.attempt.filter(|(at, _)| *at == position);
         match attempt.and_then(|(_, result)| result) {
             Some(VolumeResult::Done) => None,
@@ -74,20 +77,26 @@ impl RescueState {
         pause: &PauseState,
     ) -> bool {
         let failed = matches!(self.attempt, Some((_, Some(VolumeResult::Failed))));
-        let own = facts.local.actual_copy().filter(|own| failed && own.info.is_detached());
+        let own = facts.copy_on_volume().filter(|own| failed && own.info.is_detached());
         own.zip(pause.master_to_follow(facts, sync))
-            .is_some_and(|(own, master)| self.must_keep(facts, &own, &master))
+            .is_some_and(|(own, master)| self.must_keep(facts, &own, Some(&master)))
     }
 
-    fn may_have_own_writes(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
-        if ablated!(facts, volume_no_rescue) || own.info.is_loading_from_sidecar() {
+    fn may_have_own_writes(
+        &self,
+        facts: &Facts,
+        own: Option<DataCopy>,
+        master: Option<&Master>,
+    ) -> bool {
+        let Some(info) = facts.local.info() else { return false };
+        // This guard has already let the restore or the import begin that Redis loads.
+        if ablated!(facts, volume_no_rescue) || info.is_loading_from_sidecar() {
             return false;
         }
-        if !own.has_data() {
-            return facts.volume.is_stored() && own.info.keys > 0;
-        }
-        // Only a replica in sync loads a restore or an import.
-        let Some(master) = master else { return false };
+        // Files without a record may hold anything, unless Redis has just loaded no key from them.
+        let Some(own) = own else { return !facts.volume.is_stored() || info.keys > 0 };
+        // A running copy loads a restore or an import only while it is in sync with its master.
+        let Some(master) = master else { return !own.is_running() };
         // A replica cannot be ahead in its master's stream, even if it was read later.
         let is_contained = facts.copy_of_master(master).is_some_and(|theirs| {
             own.info.replid == theirs.info.replid
@@ -96,19 +105,21 @@ impl RescueState {
         });
         let was_contained = self.related_runs.get(&master.run_id) == Some(&true);
         // The files of a master have more than its record says.
-        let was_master =
-            own.stored.is_some() && facts.volume.record().is_some_and(|it| it.was_master);
-        facts.write_level() > WriteLevel::Unwritten
+        let was_master = own.stored.is_some_and(|stored| stored.was_master);
+        let recorded = facts.volume.record().map(|record| record.writes);
+        recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten)
             && (was_master || !(is_contained || was_contained))
     }
 
     /// Whether the hive may lack confirmed writes of this copy: it is another data set, the hive was
     /// started without it or from an earlier position, or it has diverged. A person who names the
     /// member discards its copy.
-    fn must_keep(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
-        let is_other_lineage = own.lineage.is_some_and(|lineage| lineage != master.lineage)
-            && !own.provisional_lineage
-            && !self.related_runs.contains_key(&master.run_id);
+    fn must_keep(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
+        let is_other_lineage = master.is_none_or(|master| {
+            own.lineage.is_some_and(|lineage| lineage != master.lineage)
+                && !own.provisional_lineage
+                && !self.related_runs.contains_key(&master.run_id)
+        });
         let is_beyond_start = facts.started_from().zip(own.term).is_some_and(|(start, term)| {
             own.lineage == Some(start.lineage)
                 && (term, own.offset) > (start.term, start.offset)

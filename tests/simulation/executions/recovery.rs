@@ -173,3 +173,22 @@ fn a_hive_does_not_start_empty_beside_volumes_with_writes() {
         assert_serves_without_loss(w, master, 3);
     });
 }
+
+/// The election has a planted fault, and promotes the Redis whose volume was lost.
+#[test]
+fn a_fault_of_the_election_erases_no_flushed_volume() {
+    let configure = |config: &mut SimConfig| {
+        durable_volumes(config);
+        (config.ablation.empty_bootstraps_at_once, config.ablation.volume_any_members) =
+            (true, true);
+        config.ablation.sync_any_epoch = true;
+    };
+    run_scenario(3, configure, |w| {
+        let [_, one, other] = lose_the_master_of_flushed_replicas(w);
+        w.expect(30 * SEC, "the hive has started empty", World::copies_equal);
+        for replica in [one, other] {
+            let kept = &w.hosts[replica].volume.kept;
+            assert!(kept.iter().any(|it| w.history.lost(*it) == 0), "the files are not kept");
+        }
+    });
+}
