@@ -228,10 +228,11 @@ impl RedisState {
     }
 }
 
-/// Why a replica should not stay attached to its master, although that master is sound (rule 2.8).
+/// Why a replica should not be attached to its master, although that master is sound (rule 2.8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationFault {
-    /// Its full syncs fail again and again, and each costs the master a fork.
+    /// Its next full sync would fail: it cannot read the master's format, or the last ones failed.
+    /// Each costs the master a fork, and may cost the replica its data.
     FailingFullSyncs,
     /// It could not execute a write of its master, and a full sync would repair that now.
     SkippedWrite,

@@ -250,6 +250,8 @@ string_enum! {
         Disk = "disk",
         /// The volume keeps a rescued copy that only a person deletes.
         Rescued = "rescued",
+        /// Redis cannot read the format of its master's full sync.
+        Format = "format",
     }
 }
 
@@ -342,7 +344,7 @@ mod tests {
         for (index, problem) in NodeProblem::ALL.into_iter().enumerate() {
             assert_eq!([problem].into_iter().collect::<NodeProblems>(), NodeProblems(1 << index));
         }
-        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0xfff));
+        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x1fff));
     }
 
     #[test]
@@ -351,12 +353,12 @@ mod tests {
         assert_eq!(flags, NodeProblems(0xf_0000));
         assert_eq!(flags.iter().count(), 0);
         assert!(flags.backup_flags().eq(BackupFlag::ALL));
-        assert_eq!(NodeProblems(0xfff).backup_flags().count(), 0);
+        assert_eq!(NodeProblems(0x1fff).backup_flags().count(), 0);
     }
 
     #[test]
     fn bits_of_a_newer_version_are_ignored() {
-        let newer = NodeProblems(!0xf_0fff);
+        let newer = NodeProblems(!0xf_1fff);
         assert_eq!(newer.iter().count(), 0);
         assert_eq!(newer.backup_flags().count(), 0);
         assert!(NodeProblem::ALL.into_iter().all(|problem| !newer.contains(problem)));

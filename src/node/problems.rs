@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
-    DataCopy, ElectionStatus, MAX_ADDRESSES, NodeProblem, NodeProblems, PeerState, WriteFacts,
-    WriteObstacle,
+    DataCopy, ElectionStatus, MAX_ADDRESSES, NodeProblem, NodeProblems, PeerState, RedisRole,
+    WriteFacts, WriteObstacle,
 };
 use hive_redis::client::Endpoint;
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
@@ -64,6 +64,9 @@ impl ProblemDetector {
     pub fn own_problems(&self, snapshot: &NodeSnapshot) -> NodeProblems {
         let (has_redis, redis_status) = (!snapshot.view.witness, &snapshot.redis);
         let (bad_settings, unusable) = classify_redis_problems(redis_status);
+        // A master reports the formats of its replicas too.
+        let is_replica = snapshot.view.copy.is_none_or(|it| it.info.role == RedisRole::Replica);
+        let is_own_format = |it: &Problem| it.code == Code::CopyFormat && is_replica;
         let detected = [
             (
                 NodeProblem::BootFence,
@@ -94,6 +97,7 @@ impl ProblemDetector {
                     .contains(&WriteObstacle::MasterRefuses(self.me)),
             ),
             (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
+            (NodeProblem::Format, redis_status.problems.iter().any(is_own_format)),
             (NodeProblem::Rescued, redis_status.volume.iter().any(|it| it.kept().next().is_some())),
         ];
         let detected =

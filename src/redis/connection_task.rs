@@ -47,6 +47,7 @@ use crate::timing::{
     MEMORY_FULL_REPORT_PERIOD, REPLY_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
     SPARE_CONNECTION_TIMEOUT, UNDO_PROMOTION_TIMEOUT, UNUSABLE_RETRY_INTERVAL,
 };
+use crate::unreadable_format::FormatCheck;
 use crate::volume::{LoadCheck, NotDone, Withheld};
 
 /// How many connections in a row may end without a reply before the task waits between attempts.
@@ -77,6 +78,7 @@ pub(crate) struct ConnectionTask {
     users: Option<UserSync>,
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
+    format: FormatCheck,
     pub skips: SkipSupervisor,
     /// Only for the local Redis, with a volume.
     pub load_check: Option<LoadCheck>,
@@ -116,6 +118,7 @@ impl ConnectionTask {
             users,
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
+            format: FormatCheck::default(),
             skips: SkipSupervisor::default(),
             load_check: None,
         }
@@ -285,16 +288,22 @@ impl ConnectionTask {
         if let Err(delay) = self.check_load(&info).await {
             return delay;
         }
-        if !self.context.is_local() && info.replication.role == RedisRole::Master {
-            self.context.registry.record_master_reply();
+        if let TaskTarget::Watched(addr) = self.context.target
+            && info.replication.role == RedisRole::Master
+        {
+            self.context.registry.record_master_reply(addr, &info);
         }
         self.size_filter.smooth(&mut info.replication);
         self.resync.check(&mut self.context, &info).await;
+        self.format.check(&mut self.context, &info).await;
         let fault = if self.skips.check(&mut self.context, &info).await {
             Some(ReplicationFault::SkippedWrite)
         } else {
-            let failing =
-                info.replication.upstream.filter(|it| self.resync.is_backing_off_from(*it));
+            let master = match info.replication.is_detached() {
+                true => self.context.recent_master_info().map(|(addr, _)| addr),
+                false => info.replication.upstream,
+            };
+            let failing = master.filter(|master| self.would_sync_fail(*master));
             failing.map(|_| ReplicationFault::FailingFullSyncs)
         };
         self.skips.correct(&mut info.replication);
@@ -476,7 +485,7 @@ impl ConnectionTask {
             let problems = problem
                 .into_iter()
                 .chain(of_load)
-                .chain(self.resync.problem.clone())
+                .chain(self.format.problem().or_else(|| self.resync.problem.clone()))
                 .chain(self.skips.problem.clone())
                 .chain(self.credential_rotation.problems())
                 .chain(
@@ -562,6 +571,10 @@ impl ConnectionTask {
         self.pending_settings.set_tls_replication(&mut self.context, Some(master)).await
     }
 
+    fn would_sync_fail(&self, master: RedisAddr) -> bool {
+        self.format.forbids(master) || self.resync.is_backing_off_from(master)
+    }
+
     /// Why this order must not be sent now.
     fn refusal(&self, order: RedisOrder) -> Option<&'static str> {
         match order {
@@ -570,8 +583,8 @@ impl ConnectionTask {
             {
                 Some("it has skipped commands of its AOF")
             }
-            RedisOrder::Follow(master) if self.resync.is_backing_off_from(master) => {
-                Some("the copies of that master failed, and the next attempt has to wait")
+            RedisOrder::Follow(master) if self.would_sync_fail(master) => {
+                Some("a full sync from that master would fail")
             }
             // If the order were repeated, the copy would lose the id of its master's stream.
             RedisOrder::DetachForFullSync

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hive_election_api::{RunId, Version};
+use hive_election_api::{RedisAddr, RunId, Version};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
@@ -152,6 +152,9 @@ pub enum BootFenceState {
     Missing,
 }
 
+/// When the watched master last reported that it is a master, its address, and that `INFO`.
+type MasterReply = (Instant, RedisAddr, RedisInfo);
+
 /// The writing side of [`LocalRedisStatus`]. All tasks share it.
 #[derive(Clone)]
 pub(crate) struct StatusRegistry {
@@ -160,8 +163,7 @@ pub(crate) struct StatusRegistry {
     /// The current problems were logged at level `info` instead of `warn`, because Redis was still
     /// expected to start.
     logged_as_startup: Arc<AtomicBool>,
-    /// When the watched master last reported that it is a master.
-    master_replied_at: Arc<Mutex<Option<Instant>>>,
+    last_master_reply: Arc<Mutex<Option<MasterReply>>>,
 }
 
 impl StatusRegistry {
@@ -171,7 +173,7 @@ impl StatusRegistry {
             status: Arc::new(sender),
             started_at: Instant::now(),
             logged_as_startup: Arc::default(),
-            master_replied_at: Arc::default(),
+            last_master_reply: Arc::default(),
         };
         (registry, receiver)
     }
@@ -185,12 +187,13 @@ impl StatusRegistry {
         time + interval - Duration::from_nanos(phase as u64)
     }
 
-    pub fn record_master_reply(&self) {
-        *lock(&self.master_replied_at) = Some(Instant::now());
+    pub fn record_master_reply(&self, addr: RedisAddr, info: &RedisInfo) {
+        *lock(&self.last_master_reply) = Some((Instant::now(), addr, info.clone()));
     }
 
-    pub fn has_master_replied_within(&self, time: Duration) -> bool {
-        lock(&self.master_replied_at).is_some_and(|at| at.elapsed() < time)
+    pub fn master_reply_within(&self, time: Duration) -> Option<(RedisAddr, RedisInfo)> {
+        let reply = lock(&self.last_master_reply).clone();
+        reply.filter(|(at, ..)| at.elapsed() < time).map(|(_, addr, info)| (addr, info))
     }
 
     pub fn is_persistent(&self) -> bool {

@@ -51,6 +51,8 @@ pub const REQUIRED_INFO_FIELDS: [&str; 9] = [
 pub struct RedisInfo {
     /// The part that is reported to the election.
     pub replication: ReplicationInfo,
+    /// `repl_backlog_first_byte_offset`: a replica that needs an earlier byte gets a full sync.
+    pub backlog_start: u64,
     /// `cluster_enabled:1`
     pub cluster_enabled: bool,
     /// The reply has the field `valkey_version`.
@@ -215,6 +217,7 @@ impl RedisInfo {
         let failed = |name| fields.equals(name, "err");
         Ok(RedisInfo {
             replication,
+            backlog_start: fields.number_or_zero("repl_backlog_first_byte_offset"),
             cluster_enabled: fields.equals("cluster_enabled", "1"),
             valkey: valkey.is_some(),
             uptime: fields.seconds("uptime_in_seconds"),

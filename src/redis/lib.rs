@@ -36,6 +36,7 @@ mod skipped_writes;
 mod stalled_full_syncs;
 mod task_context;
 mod timing;
+mod unreadable_format;
 mod volume;
 
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::{Connector, RedisConnection, RedisReply, ServerKind, replicaof_command};
 use crate::diagnostics::StatusRegistry;
+use crate::info::RedisInfo;
 use crate::rdb::RescueTask;
 use crate::timing::{BUSY_RETRY_INTERVAL, REPLY_TIMEOUT};
 use crate::volume::Volume;
@@ -165,6 +166,11 @@ impl TaskContext {
             pending_metadata: None,
             serve_stale: ServeStaleState::Disabled,
         }
+    }
+
+    /// The address and the latest `INFO` of the watched master, while that master answers.
+    pub fn recent_master_info(&self) -> Option<(RedisAddr, RedisInfo)> {
+        self.registry.master_reply_within(REPLY_TIMEOUT.get() + self.heartbeat * 2)
     }
 
     pub fn is_local(&self) -> bool {

@@ -86,6 +86,7 @@ impl HiveSettings {
         problems.extend(machine_problems(view, &self.machine, self.requirements));
         problems.extend(silent_node_problems(view, &replaced));
         problems.extend(ReportedProblems::new(view, me, own_problems).problems());
+        problems.extend(format_problems(view));
         problems.extend(clock_skew_problem(view, me));
         problems.extend(version_problems(view, &instances));
         problems
@@ -485,6 +486,25 @@ fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) 
     dead.into_iter().map(|peer| peer.node).collect()
 }
 
+/// Reports the peers whose Redis cannot load a copy of the master.
+fn format_problems(view: &ElectionStatus) -> impl Iterator<Item = Problem> {
+    let version = |copy: Option<DataCopy>| {
+        copy.map(|it| format!(" with version {}", it.info.version)).unwrap_or_default()
+    };
+    let peers = || view.peers.iter().filter(|peer| peer.reachable);
+    let mut copies = peers().filter_map(|peer| peer.copy).chain(view.copy);
+    let master =
+        view.leadership.and_then(|of| copies.find(|it| it.info.run_id == of.master.run_id));
+    peers().filter(|peer| peer.problems.contains(NodeProblem::Format)).map(move |peer| {
+        let replica = format!("the Redis of {}{}", peer.node.ip, version(peer.copy));
+        Problem::new(Code::CopyFormat, &[&replica, &format!("the master{}", version(master))])
+            .with_nodes([peer.node.ip])
+    })
+}
+
+/// The flags whose problems have more details than the names of the nodes.
+const OWN_TEXT: [NodeProblem; 2] = [NodeProblem::Writes, NodeProblem::Format];
+
 /// The problem flags of this node and of all reachable nodes.
 struct ReportedProblems {
     me: IpAddr,
@@ -504,22 +524,25 @@ impl ReportedProblems {
     /// Builds one problem for each flag, naming the nodes that have set it. Two cases are left out,
     /// because other problems describe them better: a flag of this node if its status has a more
     /// detailed problem about it, and `NodeProblem::Redis` of a Redis that is silent or refuses
-    /// writes. `NodeProblem::Writes` is reported as a [`WriteObstacle`].
+    /// writes. The flags in [`OWN_TEXT`] are reported elsewhere.
     fn problems(&self) -> impl Iterator<Item = Problem> {
-        NodeProblem::ALL.into_iter().filter(|it| *it != NodeProblem::Writes).filter_map(|problem| {
-            let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
-                let has_detail = has_local_detail(problem) && *ip == self.me;
-                problems.contains(problem)
-                    && !has_detail
-                    && (problem != NodeProblem::Redis
-                        || (*redis_answers && !problems.contains(NodeProblem::Writes)))
-            };
-            let nodes: Vec<IpAddr> =
-                self.nodes.iter().filter(|it| is_affected(it)).map(|it| it.0).collect();
-            (!nodes.is_empty()).then(|| {
-                Problem::new(problem_code(problem), &[&format_nodes(&nodes)]).with_nodes(nodes)
-            })
-        })
+        let is_explained = |flags: &NodeProblems| OWN_TEXT.iter().any(|it| flags.contains(*it));
+        NodeProblem::ALL.into_iter().filter(|it| !OWN_TEXT.contains(it)).filter_map(
+            move |problem| {
+                let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
+                    let has_detail = has_local_detail(problem) && *ip == self.me;
+                    problems.contains(problem)
+                        && !has_detail
+                        && (problem != NodeProblem::Redis
+                            || (*redis_answers && !is_explained(problems)))
+                };
+                let nodes: Vec<IpAddr> =
+                    self.nodes.iter().filter(|it| is_affected(it)).map(|it| it.0).collect();
+                (!nodes.is_empty()).then(|| {
+                    Problem::new(problem_code(problem), &[&format_nodes(&nodes)]).with_nodes(nodes)
+                })
+            },
+        )
     }
 }
 
@@ -532,7 +555,7 @@ fn has_local_detail(problem: NodeProblem) -> bool {
         NodeProblem::Writes => false,
         NodeProblem::SecretFile | NodeProblem::Credentials | NodeProblem::Disk => true,
         NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
-        NodeProblem::Rescued => true,
+        NodeProblem::Rescued | NodeProblem::Format => true,
     }
 }
 
@@ -559,6 +582,7 @@ fn problem_code(problem: NodeProblem) -> Code {
         NodeProblem::Writes => Code::MasterRefuses,
         NodeProblem::Disk => Code::DiskElsewhere,
         NodeProblem::Rescued => Code::RescuedElsewhere,
+        NodeProblem::Format => Code::CopyFormat,
     }
 }
 

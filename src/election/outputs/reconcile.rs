@@ -86,7 +86,10 @@ fn decide(state: ReplicaState) -> (Decision, &'static str) {
             link: Link::Master | Link::MasterAddress,
             fault: Some(FailingFullSyncs),
             ..
-        } => (Detach, "its full syncs keep failing"),
+        } => (Detach, "its full sync would fail"),
+        ReplicaState { link: Link::Detached, fault: Some(FailingFullSyncs), .. } => {
+            (LeaveAlone, "its full sync would fail")
+        }
         ReplicaState {
             link: Link::Master,
             fault: Some(SkippedWrite),
@@ -481,12 +484,14 @@ mod tests {
         let free = |state: &ReplicaState| state.master == MasterRank::NotBelowCopy && !state.paused;
         for start in all_states().into_iter().filter(free) {
             let end = (0..3).fold(start, |state, _| match decide(state).0 {
-                Decision::LeaveAlone => state,
+                // The fault ends with its wait, or with an upgrade.
+                Decision::LeaveAlone => ReplicaState { fault: None, ..state },
                 Decision::Follow => ReplicaState { link: Link::Master, fault: None, ..state },
                 decision => ReplicaState {
                     link: Link::Detached,
                     deposed: false,
                     upstream_lost: false,
+                    fault: None,
                     needs_rescue: state.needs_rescue && decision != Decision::Rescue,
                     ..state
                 },

@@ -365,7 +365,7 @@ impl LoadCheck {
         if !self.is_incomplete() {
             return Ok(());
         }
-        if context.registry.has_master_replied_within(REPLY_TIMEOUT.get() + context.heartbeat * 2) {
+        if context.recent_master_info().is_some() {
             if self.stage == Stage::Incomplete(Incomplete::Rescued) {
                 wait_for(context, volume.execute(run_id, VolumeOrder::Void)).await??;
                 context.send_input(Input::Volume(VolumeInput::RecordErased)).await;

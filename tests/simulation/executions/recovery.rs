@@ -192,3 +192,25 @@ fn a_fault_of_the_election_erases_no_flushed_volume() {
         }
     });
 }
+
+#[test]
+fn a_full_sync_that_would_fail_is_not_started() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, one, other] = start(w);
+        w.hosts[master].server = Server::REDIS_8_8;
+        (0..3).for_each(|host| w.crash_node(host));
+        (0..3).for_each(|host| w.start_node(host));
+        w.expect(10 * SEC, "the newest server leads", |w| w.is_master(master));
+        w.assert_always(VOLUME_WAIT, "the old servers keep their data", |w| {
+            !w.has_flushed(one) && !w.has_flushed(other)
+        });
+        let first = w.read_status(master).remove(0).problem;
+        assert_eq!(first.code, Code::CopyFormat, "{first}");
+        assert!(first.contains("version 7.0.15") && first.contains("version 8.8.0"), "{first}");
+
+        w.crash_node(master);
+        w.lose_volume(master);
+        w.start_node(master);
+        assert_serves_without_loss(w, master, 3);
+    });
+}

@@ -104,6 +104,12 @@ impl World {
             redis.queued.push(QueuedCommand::Order { host, generation, order_no });
         } else if redis.is_busy(now) || redis.is_loading() {
             self.schedule_in(50 * MS, SimEvent::Order { host, generation, order_no });
+        } else if self
+            .unreadable_master(host)
+            .is_some_and(|it| command == RedisOrder::Follow(self.redis_addr(it)))
+        {
+            let refusal = OrderError::Refused("a full sync from that master would fail".into());
+            self.send_order_reply(host, generation, order_no, Err(refusal));
         } else if command == RedisOrder::Rescue && !saved {
             self.start_rescue_save(host, generation, order_no, server);
         } else {

@@ -443,6 +443,21 @@ impl World {
         }
     }
 
+    /// What `src/redis/unreadable_format.rs` finds: the Redis of `host` needs a full sync from the
+    /// master that its sidecar watches, and cannot read the file. Returns that master.
+    pub(crate) fn unreadable_master(&self, host: usize) -> Option<usize> {
+        let (master, generation) = self.hosts[host].sidecar.as_ref()?.watch.as_ref()?.process?;
+        let (replica, source) = (&self.hosts[host].redis, &self.hosts[master].redis);
+        let is_unreadable = replica.rdb_format < source.rdb_format
+            && replica.alive
+            && replica.upstream.is_some()
+            && !matches!(replica.link, ReplicaLink::Up { .. })
+            && source.is_master()
+            && source.generation == generation
+            && source.psync_reply(replica) == PsyncReply::Full;
+        (is_unreadable && self.net.can_reach_redis(host, master)).then_some(master)
+    }
+
     /// The replicas to which this master sends the file of a full sync.
     pub fn receivers_of(&self, master: usize) -> Vec<usize> {
         let from = (master, self.hosts[master].redis.generation);

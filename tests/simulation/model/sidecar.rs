@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::{
     Action, AdminRequest, Clocks, Election, Epoch, Incarnation, Input, Leadership, Master, Member,
-    NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, Route, RunId, Settings,
-    StoredMetadata, Target, Time, Version,
+    NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationFault, Route, RunId,
+    Settings, StoredMetadata, Target, Time, Version,
 };
 
 use crate::clients::{ClientRequest, SyncWaits};
@@ -281,17 +281,27 @@ impl World {
 impl World {
     /// Passes an input to the election, or queues it if the event loop is frozen or throttled.
     pub fn deliver(&mut self, host: usize, generation: u32, input: Input) {
+        self.deliver_all(host, generation, [input]);
+    }
+
+    /// Delivers inputs that the driver sends together, without a tick between them.
+    fn deliver_all(
+        &mut self,
+        host: usize,
+        generation: u32,
+        inputs: impl IntoIterator<Item = Input>,
+    ) {
         let (throttled, now) = (self.hosts[host].throttled, self.now);
         let Some(sidecar) = self.sidecar(host, generation) else { return };
         let late = throttled && now > sidecar.runs_until;
         if sidecar.frozen || late {
-            sidecar.inbox.push_back(input);
+            sidecar.inbox.extend(inputs);
             if !sidecar.frozen {
                 self.schedule_late_wake(host, generation);
             }
             return;
         }
-        self.step_election(host, input);
+        inputs.into_iter().for_each(|input| self.step_election(host, input));
         let backlog = self.cpu_backlog(host);
         if backlog > 0 {
             return self.schedule_turn(host, now + backlog);
@@ -623,7 +633,9 @@ impl World {
     pub(crate) fn deliver_poll(&mut self, host: usize, generation: u32) {
         let sidecar = self.sidecar(host, generation);
         if let Some(state) = sidecar.and_then(|sidecar| sidecar.polled_state.take()) {
-            self.deliver(host, generation, Input::LocalRedis(state));
+            let fault = state.info().and(self.unreadable_master(host));
+            let fault = fault.map(|_| Input::ReplicationFault(ReplicationFault::FailingFullSyncs));
+            self.deliver_all(host, generation, [Input::LocalRedis(state)].into_iter().chain(fault));
         }
     }
 

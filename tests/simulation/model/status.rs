@@ -251,8 +251,9 @@ impl World {
         let NodeProblems(writes) = [NodeProblem::Writes].into_iter().collect();
         let others = if self.config.with_problems { u32::MAX << host & !writes } else { 0 };
         let disk = self.disk_problem(host).map(|_| NodeProblem::Disk);
-        let redis = self.has_flushed(host).then_some(NodeProblem::Redis);
-        let NodeProblems(own) = disk.into_iter().chain(redis).collect();
+        let format =
+            self.unreadable_master(host).map(|_| [NodeProblem::Redis, NodeProblem::Format]);
+        let NodeProblems(own) = format.into_iter().flatten().chain(disk).collect();
         NodeProblems(own | if refuses_writes { others | writes } else { others })
     }
 
@@ -278,7 +279,7 @@ impl World {
             _ if machine.witness => None,
             redis if !redis.alive => Some(Problem::new(Code::RedisAbsent, &[&machine.ip])),
             redis if redis.frozen => Some(Problem::new(Code::RedisHangs, &[&machine.ip])),
-            _ if self.has_flushed(host) && view.leadership.is_some() => {
+            _ if self.unreadable_master(host).is_some() => {
                 Some(Problem::new(Code::CopyFormat, &[&"Redis 7.0.15", &"Redis 8.8.0"]))
             }
             _ => None,
