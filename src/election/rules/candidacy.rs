@@ -81,6 +81,7 @@ fn require_electable(facts: &Facts, sync: &SyncReplicas, lease: &Lease) -> Resul
         _ if lease.is_held(facts) => "the last lease of this node has not ended yet",
         _ if facts.settings.witness => "no node with a copy is reachable",
         _ if failed => "the local Redis could not be promoted in the last attempt",
+        None if facts.local.is_responsive() => "the local Redis has discarded its data",
         None => "the local Redis does not answer, and no other node can lead",
         Some(CopyState::Loading) => "the local Redis is loading its copy",
         Some(CopyState::Empty) => return bootstrap::require_allowed(facts, sync),

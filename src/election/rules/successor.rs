@@ -108,7 +108,8 @@ pub(crate) fn objection(
         None => promotion_obstacle(facts, sync),
     };
     let needs_count = is_planned && sync.is_enabled();
-    let copy = peer.map_or(facts.local.copy(), |it| it.copy).filter(DataCopy::is_complete);
+    let reported = peer.map_or(facts.local.copy(), |it| it.copy);
+    let copy = reported.filter(DataCopy::is_complete);
     let master = facts.master().map(|master| master.addr);
     // Right after a restore, a heartbeat may still say that the copy is in sync with the earlier
     // data. Its node would lead before it has noticed the full sync, and so with the earlier term.
@@ -137,7 +138,10 @@ pub(crate) fn objection(
         Objection::CopyLost
     } else if !peer.map_or(facts.local.is_responsive(), |it| it.redis_responsive) {
         Objection::RedisSilent
-    } else if (is_planned && copy.is_none()) || (peer.is_none() && facts.is_local_load_stalled()) {
+    } else if reported.is_none()
+        || (is_planned && copy.is_none())
+        || (peer.is_none() && facts.is_local_load_stalled())
+    {
         Objection::Incomplete
     } else if !is_planned {
         return None;
@@ -258,7 +262,11 @@ mod tests {
             refused(|it| it.stopping = true, Objection::Stopping),
             [SameMaster, StepDown, Restore, Switchover]
         );
-        assert_eq!(refused(|it| it.copy = None, Objection::Incomplete), [Restore, Switchover]);
+        assert_eq!(refused(|it| it.copy = None, Objection::Incomplete).len(), 5);
+        let empty = |it: &mut Heartbeat| {
+            it.copy = it.copy.map(|it| DataCopy { state: crate::CopyState::Empty, ..it })
+        };
+        assert_eq!(refused(empty, Objection::Incomplete), [Restore, Switchover]);
         let unrecorded = |it: &mut Heartbeat| it.volume = Some(VolumeState::default());
         assert_eq!(refused(unrecorded, Objection::Unrecorded), [Switchover]);
     }
