@@ -14,7 +14,7 @@ use crate::frame::Heartbeat;
 use crate::rules::{
     PauseState, Succession, SyncReplicas, min_replicas, quorum, ranking, successor, volume,
 };
-use crate::{CopyState, DataCopy, NodeId, NodeRole, StopObstacle, Time};
+use crate::{CopyState, DataCopy, Membership, NodeId, NodeRole, StopObstacle, Time};
 
 /// Why a node that has received a stop signal keeps running. The status and the log show its text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +90,14 @@ impl NodeFacts {
     /// members those with the lowest addresses stay, so that the others can be replaced meanwhile.
     fn stays_after(&self, leaving: NodeId) -> bool {
         self.id != leaving && self.counts_for_quorum && (!self.stopping || self.id < leaving)
+    }
+
+    /// This node as a member with another `--members` counts it.
+    fn by_list(&self, facts: &Facts, list: &Membership) -> NodeFacts {
+        let peer = facts.heartbeat(self.id);
+        let name = &peer.map_or(&facts.membership, |it| &it.membership).name;
+        let is_valid = peer.is_none_or(|it| quorum::is_valid_by_name(facts, self.id, it));
+        NodeFacts { counts_for_quorum: is_valid && list.lists(name), ..*self }
     }
 
     fn imports(&self) -> bool {
@@ -196,7 +204,6 @@ fn stop_obstacles(
 ) -> Vec<StopObstacle> {
     let Some(node) = nodes.iter().find(|node| node.id == id) else { return Vec::new() };
     let others = || nodes.iter().filter(|other| other.id != id);
-    let staying = || nodes.iter().filter(|other| other.stays_after(id));
     let (members, missing) = (&facts.membership.members, missing_nodes(facts));
     let data_members = facts.data_member_count();
     let mut obstacles = Vec::new();
@@ -226,21 +233,8 @@ fn stop_obstacles(
     obstacles.extend(stopping.map(|other| StopObstacle::OtherStopping(other.id)));
     obstacles.extend(node.imports().then_some(StopObstacle::Imports));
 
-    let (left, quorum) = (staying().count(), facts.settings.quorum as usize);
-    if facts.needs_quorum() && node.counts_for_quorum && left < quorum {
-        let all = if members.is_empty() { nodes.len() + missing.len() } else { members.len() };
-        obstacles.push(StopObstacle::Quorum { left, quorum, is_permanent: quorum >= all });
-    }
-    // A write needs K + 1 copies, and a new epoch all but K (rule 8.3).
-    let replicas = facts.settings.sync_replicas as usize;
-    let needed = (replicas + 1).max(data_members.saturating_sub(replicas));
-    let (left, is_permanent) =
-        (staying().filter(|other| other.copy_counts).count(), needed >= data_members);
-    // With `--sync-mode preferred` the node withdraws its copy first, and writes continue.
-    let retires_copy = is_permanent && facts.settings.sync_preferred;
-    if sync.is_enabled() && node.copy_counts && left < needed && !retires_copy {
-        obstacles.push(StopObstacle::Copies { left, needed, is_permanent });
-    }
+    let all = if members.is_empty() { nodes.len() + missing.len() } else { members.len() };
+    obstacles.extend(shortages(facts, sync, &facts.membership, all, node, nodes));
     // With a quorum, the leader lowers `min-replicas-to-write` only to this number. A standby site
     // accepts no writes anyway.
     let needed = min_replicas::floor(facts) as usize;
@@ -261,6 +255,36 @@ fn stop_obstacles(
     let not_ready = others().find(|other| !is_ready(other));
     obstacles.extend(not_ready.map(|other| StopObstacle::NotReady(other.id)));
     obstacles.sort_by_key(StopObstacle::is_permanent);
+    obstacles
+}
+
+/// What the others lack for their quorum and for `--sync-replicas` if `node` stops, by these member
+/// settings for `all` nodes.
+fn shortages(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    list: &Membership,
+    all: usize,
+    node: &NodeFacts,
+    nodes: &[NodeFacts],
+) -> Vec<StopObstacle> {
+    let mut obstacles = Vec::new();
+    let staying = || nodes.iter().filter(|other| other.stays_after(node.id));
+    let (left, quorum) = (staying().count(), list.quorum as usize);
+    if facts.needs_quorum() && node.counts_for_quorum && left < quorum {
+        obstacles.push(StopObstacle::Quorum { left, quorum, is_permanent: quorum >= all });
+    }
+    // A write needs K + 1 copies, and a new epoch all but K (rule 8.3).
+    let (replicas, data_members) =
+        (facts.settings.sync_replicas as usize, list.data_members().count());
+    let needed = (replicas + 1).max(data_members.saturating_sub(replicas));
+    let (left, is_permanent) =
+        (staying().filter(|other| other.copy_counts).count(), needed >= data_members);
+    // With `--sync-mode preferred` the node withdraws its copy first, and writes continue.
+    let retires_copy = is_permanent && facts.settings.sync_preferred;
+    if sync.is_enabled() && node.copy_counts && left < needed && !retires_copy {
+        obstacles.push(StopObstacle::Copies { left, needed, is_permanent });
+    }
     obstacles
 }
 
@@ -352,12 +376,21 @@ pub(crate) fn quorum_needed_reason(
         return None;
     }
     let (me, nodes) = (facts.settings.me, node_facts(facts, sync, pause, Time(0)));
-    if nodes.iter().filter(|it| it.stays_after(me)).all(|it| it.stopping || it.witness) {
+    let staying = || nodes.iter().filter(|it| it.stays_after(me));
+    if staying().all(|it| it.stopping || it.witness) {
         // The whole hive is being stopped.
         return None;
     }
+    // The list of this node ends with it, so only the lists of the remaining members matter.
+    let lists = staying().filter_map(|it| facts.heartbeat(it.id)).map(|it| &*it.membership);
+    let mut obstacles = lists.flat_map(|list| {
+        let nodes: Vec<NodeFacts> = nodes.iter().map(|it| it.by_list(facts, list)).collect();
+        let own = nodes.iter().find(|it| it.id == me && it.counts_for_quorum);
+        own.map(|own| shortages(facts, sync, list, list.members.len(), own, &nodes))
+            .unwrap_or_default()
+    });
     // If even all other members are too few, there is nothing to wait for.
-    stop_obstacles(facts, sync, pause, me, &nodes).into_iter().find_map(|obstacle| match obstacle {
+    obstacles.find_map(|obstacle| match obstacle {
         StopObstacle::Quorum { quorum, is_permanent: false, .. } => {
             Some(StayReason::Quorum(quorum))
         }

@@ -214,3 +214,23 @@ fn a_full_sync_that_would_fail_is_not_started() {
         assert_serves_without_loss(w, master, 3);
     });
 }
+
+/// A rollback restarts the one old pod that has the list of four, and deletes the fourth.
+#[test]
+fn a_member_stays_only_for_the_lists_of_the_others() {
+    run_scenario(3, durable_volumes, |w| {
+        let [_, _, changed] = start(w);
+        let added = w.new_pod().expect("the world has room");
+        w.crash_sidecar(added);
+        w.restart_with(added, 3, 4);
+        w.restart_with(changed, 3, 4);
+        w.expect(15 * SEC, "all follow", World::copies_equal);
+        w.run_for(2 * SEC);
+        for host in [added, changed] {
+            w.stop_node(host);
+            w.expect(5 * SEC, "it has exited", |w| w.hosts[host].sidecar.is_none());
+        }
+        let remaining = (A..=C).find(|host| *host != changed).expect("two remain");
+        assert_serves_without_loss(w, remaining, 3);
+    });
+}
