@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
 
@@ -145,6 +146,28 @@ fn with_wait_for_all_volumes_only_a_person_starts_without_a_member() {
     all_but(dead).into_iter().for_each(|host| hive.restart(host, NodePart::Both));
     assert_waits_for_person(&mut hive, dead);
     assert_all_have_keys(&mut hive, all_but(dead)[0], &keys);
+}
+
+/// Version 0.2.0 would leave the count as it is, and vote in later epochs.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_step_before_a_rollback_withdraws_every_count() {
+    let manual = std::fs::read_to_string(repo_root().join("docs/operate/upgrade.md")).unwrap();
+    let step = manual.lines().find(|line| line.contains("before you go back to a version 0.2.0"));
+    let flag = step.expect("the manual has the step").split('`').find(|it| it.starts_with("--"));
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    put_with_retry(&hive, 1, "probe", "x");
+    let counting =
+        |hive: &Hive| (1..=3).filter_map(|it| recorded(hive, it, "counts-until")).count();
+    wait::until("every volume counts", || counting(&hive) == 3);
+    hive.options_mut().sidecar_args.push(flag.expect("the step names a flag").to_owned());
+    for host in 1..=3 {
+        hive.stop_gracefully(host, NodePart::Both);
+        hive.restart(host, NodePart::Both);
+        hive.wait_until_stable();
+    }
+    kill_all(&mut hive);
+    assert_eq!(counting(&hive), 0);
 }
 
 #[test]
