@@ -314,6 +314,9 @@ impl Election {
             Input::ReplicationAccess { run_id, allowed } => {
                 self.facts.reachability.record_replication_access(run_id, allowed)
             }
+            Input::MinReplicas { configured, current, is_local } => {
+                self.facts.record_min_replicas(configured, current, is_local)
+            }
             Input::MetadataRead { run_id, metadata, is_local } => {
                 self.facts.record_metadata(run_id, metadata, is_local)
             }

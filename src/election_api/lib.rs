@@ -136,6 +136,14 @@ pub enum Input {
         run_id: RunId,
         allowed: bool,
     },
+    /// `min-replicas-to-write` of the local Redis or of the watched master, at every change. Both
+    /// numbers are 0 until then.
+    MinReplicas {
+        /// The number with which that Redis has started. The driver sets no lower one.
+        configured: u32,
+        current: u32,
+        is_local: bool,
+    },
     /// The metadata that is stored in a Redis. It comes before the first [`RedisState::Up`] of that
     /// process. The local Redis reports it again after each [`Action::StoreMetadata`] with
     /// [`StoredMetadata::sync`].

@@ -88,7 +88,7 @@ impl fmt::Display for StopObstacle {
                 write!(f, "--sync-replicas needs {needed} copies, and {left} would be left")
             }
             StopObstacle::Replicas { left, needed, .. } => {
-                write!(f, "--min-replicas-to-write needs {needed}, and {left} would be left")
+                write!(f, "min-replicas-to-write needs {needed}, and {left} would be left")
             }
             StopObstacle::OnlyCopy { .. } => f.write_str("no other node has a copy in sync"),
             StopObstacle::Missing(name) => write!(f, "{name} is missing"),

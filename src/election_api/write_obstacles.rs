@@ -46,6 +46,8 @@ pub struct WriteFacts {
     pub redis_refuses: bool,
     /// The replicas that the local Redis counts for `min-replicas-to-write`.
     pub connected_replicas: u32,
+    /// The value of that setting, which a person may have set too.
+    pub min_replicas: u32,
     /// The local Redis has `appendfsync always`.
     pub fsyncs_always: bool,
     /// How long replies of this node have waited without any confirmation.
@@ -106,7 +108,8 @@ impl ElectionStatus {
     }
 
     fn obstacle_at_master(&self, facts: WriteFacts) -> Option<WriteObstacle> {
-        let (connected, required) = (facts.connected_replicas, self.min_replicas);
+        let (connected, required) =
+            (facts.connected_replicas, self.min_replicas.max(facts.min_replicas));
         if connected < required {
             return Some(WriteObstacle::TooFewConnected { connected, required });
         }
@@ -133,6 +136,7 @@ mod tests {
     use crate::{SyncStatus, VolumeStatus};
 
     const FACTS: WriteFacts = WriteFacts {
+        min_replicas: 0,
         redis_refuses: false,
         connected_replicas: 2,
         fsyncs_always: true,

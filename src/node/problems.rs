@@ -162,7 +162,8 @@ fn write_facts(snapshot: &NodeSnapshot) -> WriteFacts {
     WriteFacts {
         redis_refuses: redis.problems.iter().any(is_refusal)
             || volume.is_some_and(|volume| volume.write_fails),
-        connected_replicas: connected.count() as u32,
+        connected_replicas: redis.good_replicas.unwrap_or(connected.count() as u32),
+        min_replicas: redis.min_replicas,
         fsyncs_always: volume.is_some_and(|volume| volume.fsync_always),
         unconfirmed_for: snapshot.unconfirmed_for,
     }

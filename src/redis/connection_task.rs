@@ -37,6 +37,7 @@ use crate::settings::credential_rotation::CredentialRotation;
 use crate::settings::election_metadata::MetadataStore;
 use crate::settings::from_election::PendingSettings;
 use crate::settings::users::UserSync;
+use crate::settings::write_limits::WriteLimits;
 use crate::skipped_writes::SkipSupervisor;
 use crate::task_context::{
     OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,
@@ -79,6 +80,7 @@ pub(crate) struct ConnectionTask {
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
     format: FormatCheck,
+    write_limits: WriteLimits,
     pub skips: SkipSupervisor,
     /// Only for the local Redis, with a volume.
     pub load_check: Option<LoadCheck>,
@@ -119,6 +121,7 @@ impl ConnectionTask {
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
             format: FormatCheck::default(),
+            write_limits: WriteLimits::default(),
             skips: SkipSupervisor::default(),
             load_check: None,
         }
@@ -394,6 +397,7 @@ impl ConnectionTask {
         if !self.metadata.read_once(context, run_id).await {
             return false;
         }
+        self.write_limits.refresh(context, info).await;
         let TaskTarget::Local { redis_timeout } = context.target else { return true };
         if let Some(check) = self.last_settings_check.as_mut().filter(|it| it.run_id == run_id) {
             context.registry.record_info(info);
@@ -465,7 +469,7 @@ impl ConnectionTask {
         // the problem would otherwise appear and vanish with every poll.
         let is_full = is_master
             && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
-        if !info.saves_ok && self.context.is_local() && self.context.registry.is_persistent() {
+        if !info.saves_ok && self.write_limits.stops_for_failed_save {
             return Some(Code::MisConf);
         }
         is_full.then_some(Code::MemoryFull)

@@ -48,8 +48,6 @@ pub struct LocalRedisStatus {
     pub users_problem: Option<Problem>,
     /// The servers of other nodes that refused the latest login of this node, each with the reason.
     pub refused_logins: BTreeMap<String, String>,
-    /// Redis saves its data to disk (`save` or `appendonly`).
-    pub persistent: bool,
     /// `busy-reply-threshold` (`lua-time-limit` before 7.0).
     pub busy_threshold: Option<Duration>,
     /// `rdb_changes_since_last_save`
@@ -61,6 +59,9 @@ pub struct LocalRedisStatus {
     pub memory: MemoryInfo,
     /// The names of at most 64 replicas, each with the time since its last acknowledgement.
     pub replica_ack_ages: Vec<(String, Duration)>,
+    /// The present value of `min-replicas-to-write`, and the replicas that Redis counts for it.
+    pub min_replicas: u32,
+    pub good_replicas: Option<u32>,
     pub client_counts: Option<RedisClientCounts>,
     /// The connections of the watched master.
     pub master_client_counts: Option<RedisClientCounts>,
@@ -196,8 +197,12 @@ impl StatusRegistry {
         reply.filter(|(at, ..)| at.elapsed() < time).map(|(_, addr, info)| (addr, info))
     }
 
-    pub fn is_persistent(&self) -> bool {
-        self.status.borrow().persistent
+    /// Sets what `min-replicas-to-write` requires and counts, without waking the receivers.
+    pub fn set_min_replicas(&self, required: u32, connected: Option<u32>) {
+        self.status.send_if_modified(|status| {
+            (status.min_replicas, status.good_replicas) = (required, connected);
+            false
+        });
     }
 
     /// Replaces the status after the first contact with a new Redis process. The fields that do not
@@ -359,8 +364,7 @@ impl StatusRegistry {
         current.warnings.into_iter().for_each(|problem| self.add_warning(problem));
         current.changed_settings.into_iter().for_each(|text| self.record_setting_change(text));
         self.status.send_modify(|status| {
-            (status.persistent, status.busy_threshold) =
-                (current.persistent, current.busy_threshold);
+            status.busy_threshold = current.busy_threshold;
             // Keep the flags that the first check found missing. Their settings are corrected by
             // now, but will be wrong again after a restart of Redis.
             for flag in &current.missing_flags {

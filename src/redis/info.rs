@@ -62,6 +62,8 @@ pub struct RedisInfo {
     /// Neither `rdb_last_bgsave_status` nor `aof_last_write_status` is `err`. Otherwise a Redis
     /// with persistence refuses writes with `-MISCONF`.
     pub saves_ok: bool,
+    /// `min_slaves_good_slaves`; `None` unless `min-replicas-to-write` is in force.
+    pub good_replicas: Option<u32>,
     /// `rdb_changes_since_last_save`
     pub changes_since_save: u64,
     pub memory: MemoryInfo,
@@ -97,7 +99,8 @@ pub struct MemoryInfo {
     pub rss: u64,
     /// `maxmemory`; 0: no limit.
     pub max: u64,
-    /// At `maxmemory`, Redis deletes keys instead of refusing writes (`maxmemory_policy`).
+    /// At `maxmemory`, Redis deletes keys instead of refusing writes: its `maxmemory_policy` allows
+    /// that for some key that it has.
     pub evicts: bool,
     /// `total_system_memory`: the memory of the machine, regardless of a limit of the container.
     pub total_system: u64,
@@ -222,11 +225,12 @@ impl RedisInfo {
             valkey: valkey.is_some(),
             uptime: fields.seconds("uptime_in_seconds"),
             saves_ok: !failed("rdb_last_bgsave_status") && !failed("aof_last_write_status"),
+            good_replicas: fields.number("min_slaves_good_slaves"),
             changes_since_save: fields.number_or_zero("rdb_changes_since_last_save"),
             memory,
             buffer_bytes: fields.bytes("mem_clients_normal") + fields.bytes("mem_clients_slaves"),
             databases: fields.databases(),
-            has_expiring_fields: fields.has_expiring_fields(),
+            has_expiring_fields: fields.has_in_keyspace("keys_with_volatile_items="),
             clients: fields.clients(),
             syncs: fields.syncs(),
             unexpected_errors: fields.number("unexpected_error_replies"),
@@ -340,7 +344,11 @@ impl<'a> InfoFields<'a> {
             not_counted_for_evict: self.bytes("mem_not_counted_for_evict"),
             rss: self.bytes("used_memory_rss"),
             max: self.bytes("maxmemory"),
-            evicts: self.get("maxmemory_policy").is_some_and(|policy| policy != "noeviction"),
+            evicts: match self.get("maxmemory_policy") {
+                None | Some("noeviction") => false,
+                Some(policy) if policy.starts_with("volatile") => self.has_in_keyspace("expires="),
+                Some(_) => self.has_in_keyspace("keys="),
+            },
             total_system: self.bytes("total_system_memory"),
         }
     }
@@ -444,10 +452,11 @@ impl<'a> InfoFields<'a> {
         last.map_or(0, |last| last.saturating_add(1))
     }
 
-    fn has_expiring_fields(&self) -> bool {
+    /// Whether this count is above 0 in any line `dbN:keys=…`.
+    fn has_in_keyspace(&self, count: &str) -> bool {
         let databases = self.pairs().filter(|(field, _)| is_numbered_field(field, "db"));
         let mut counts = databases.flat_map(|(_, counts)| counts.split(','));
-        counts.any(|it| it.strip_prefix("keys_with_volatile_items=").is_some_and(|n| n != "0"))
+        counts.any(|it| it.trim_end().strip_prefix(count).is_some_and(|n| n != "0"))
     }
 }
 

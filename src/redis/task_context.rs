@@ -129,6 +129,8 @@ pub(crate) struct TaskContext {
     pub rescue_task: Option<RescueTask>,
     /// The value of `min-replicas-to-write` that this Redis process has not accepted yet.
     pub pending_min_replicas: Option<(RunId, u32)>,
+    /// The value with which this Redis process has started, once that is known. No lower one is set.
+    pub configured_min_replicas: Option<u32>,
     /// The metadata that is not stored in this Redis process yet.
     pub pending_metadata: Option<(RunId, StoredMetadata)>,
     pub serve_stale: ServeStaleState,
@@ -163,6 +165,7 @@ impl TaskContext {
             linger_until: None,
             rescue_task: None,
             pending_min_replicas: None,
+            configured_min_replicas: None,
             pending_metadata: None,
             serve_stale: ServeStaleState::Disabled,
         }

@@ -345,7 +345,7 @@ problems! {
         because DiskFull DiskFails RewriteFails NotRecorded DiskSlow DiskElsewhere;
     NoReplicas "no-replicas" Outage
         says "too few replicas are connected to the master: {} of the {} that a write needs"
-        means "clients get `-NOREPLICAS`, because `--min-replicas-to-write` and `--sync-replicas` do not let the master write alone"
+        means "clients get `-NOREPLICAS`, because `--min-replicas-to-write`, `--sync-replicas` or your own `min-replicas-to-write` in the configuration of Redis does not let the master write alone"
         advice "bring the replicas back, and check that they reach port 6379 of the master"
         because NodeSilent RedisSilent CopyBehind;
     MemoryFull "memory-full" Outage

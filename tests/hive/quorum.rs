@@ -7,7 +7,10 @@ use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_status::TransitionKind;
 use hive_status::problem::Code;
-use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_retry, write_keys};
+use hive_test_support::hive::HiveOptions;
+use hive_test_support::keys::{
+    assert_all_have_keys, assert_has_keys, put, put_with_retry, write_keys,
+};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
@@ -16,8 +19,10 @@ use crate::helpers::commands::run_cli;
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_LEASE, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
-use crate::helpers::problems::{problems_with, read_status, wait_for_status, wait_until_healthy};
-use crate::helpers::servers::config_get;
+use crate::helpers::problems::{
+    problems_with, read_status, wait_for_problem, wait_for_status, wait_until_healthy,
+};
+use crate::helpers::servers::{config_get, config_set, open, query};
 use crate::helpers::switchover::switch_over;
 
 /// The followers are frozen, and in a second round killed.
@@ -215,6 +220,60 @@ fn clients_wait_for_the_replicas_of_a_new_master() {
 }
 
 #[track_caller]
+/// The chart redis-ha has this line, and people bring it along.
+#[test]
+fn the_min_replicas_of_redis_itself_is_awaited_and_reported() {
+    let configure = |it: &mut HiveOptions| it.add_redis_args(&["--min-replicas-to-write", "1"]);
+    let Some(mut hive) = Hive::with_options(2, configure) else { return };
+    let mut agreed = hive.wait_until_stable();
+    let writer = Writer::start(&hive, "meanwhile", &[hive.write_addr(1), hive.write_addr(2)]);
+    for _ in 0..4 {
+        writer.wait_for(20);
+        agreed = switch_over(&mut hive, agreed);
+    }
+    writer.stop().assert_no_errors();
+    hive.kill(3 - agreed.master, NodePart::Both);
+    wait_for_problem(&hive, agreed.master, Code::NoReplicas, "0 of the 1");
+}
+
+/// The restarted sidecar finds the 2 of the flag in Redis, and must still know the user's 1.
+#[test]
+fn the_flag_never_lowers_min_replicas_below_the_configuration_of_redis() {
+    let configure = |options: &mut HiveOptions| {
+        options.add_flags(&["--min-replicas-to-write=2"]);
+        options.add_redis_args(&["--min-replicas-to-write", "1"]);
+    };
+    let Some(mut hive) = Hive::with_options(3, configure) else { return };
+    let master = hive.wait_until_stable().master;
+    wait_for_min_replicas(&hive, master, "2");
+    hive.restart(master, NodePart::Sidecar);
+    let master = hive.wait_until_stable().master;
+    wait_for_min_replicas(&hive, master, "2");
+    all_but(master).into_iter().for_each(|host| hive.kill(host, NodePart::Both));
+    wait_for_problem(&hive, master, Code::NoReplicas, "0 of the 1");
+    wait_for_min_replicas(&hive, master, "1");
+}
+
+/// Both settings are made at run time, after the sidecar has checked its Redis.
+#[test]
+fn status_reports_the_other_settings_that_refuse_writes() {
+    let Some(mut hive) = Hive::with_nodes(1) else { return };
+    hive.wait_until_stable();
+    let set = |name, value| config_set(&hive, hive.redis_addr(1), name, value);
+    put(&hive, hive.write_addr(1), "kept", "value").expect("the master takes the value");
+    set("save", "3600 1");
+    let get = |name| config_get(&hive, hive.redis_addr(1), name).expect("Redis has the setting");
+    std::fs::create_dir(format!("{}/{}", get("dir"), get("dbfilename")))
+        .expect("it blocks the file");
+    let mut redis = open(&hive, hive.redis_addr(1));
+    wait::until("Redis begins to save", || query::<()>(&mut redis, "BGSAVE").is_ok());
+    wait_for_problem(&hive, 1, Code::MisConf, "");
+    set("stop-writes-on-bgsave-error", "no");
+    set("maxmemory-policy", "volatile-lru");
+    set("maxmemory", "1");
+    wait_for_problem(&hive, 1, Code::MemoryFull, "");
+}
+
 fn wait_for_min_replicas(hive: &Hive, host: u8, expected: &str) {
     wait::within(&format!("a write needs {expected} replicas"), LONG_TIMEOUT, || {
         config_get(hive, hive.redis_addr(host), "min-replicas-to-write").as_deref()

@@ -87,7 +87,7 @@ async fn the_warning_about_a_setting_ends_when_it_is_corrected() {
     // The settings are checked again after ten seconds.
     let is_resolved = |status: &LocalRedisStatus| !has_warning(status, Code::Persistent);
     let after = driver.expect_status_within("no warning", TIMEOUT * 2, is_resolved).await;
-    assert!(!after.persistent && after.warnings.is_empty(), "{after:?}");
+    assert!(after.warnings.is_empty(), "{after:?}");
     assert_eq!(after.missing_flags, before.missing_flags);
 }
 

@@ -145,7 +145,7 @@ async fn a_record_outlives_its_redis_and_a_rewrite_but_not_a_shorter_aof() {
         let mut node = Node::recorded(&binary).await;
         assert_eq!(node.restart_after(|_| {}).await, Some(record(1)), "{name}");
         let status = node.driver.expect_settings_checked().await;
-        assert!(status.warnings.is_empty() && !status.persistent, "{name}: {status:?}");
+        assert!(status.warnings.is_empty(), "{name}: {status:?}");
         node.server.query(&["REPLICAOF", "NO", "ONE"]);
         // The driver stands still meanwhile, so it has only recorded the old files.
         node.server.query(&["BGREWRITEAOF"]);

@@ -229,6 +229,18 @@ impl Facts {
         }
     }
 
+    /// All servers are meant to have the same settings, so a witness goes by those of the master.
+    pub(crate) fn record_min_replicas(&mut self, configured: u32, current: u32, is_local: bool) {
+        let is_set_by_leader = self.settings.min_replicas > 0 || self.settings.sync_replicas > 0;
+        if is_local || self.settings.witness {
+            self.redis_min_replicas = if is_set_by_leader { configured } else { current };
+        }
+    }
+
+    pub(crate) fn redis_min_replicas(&self) -> u32 {
+        self.redis_min_replicas
+    }
+
     pub(crate) fn record_markers_refused(&mut self, refused: bool) {
         self.markers_refused = refused;
     }

@@ -60,6 +60,8 @@ pub(crate) struct Facts {
     pub(crate) orders: OrderTracker,
     /// The local Redis refuses the subscription to markers.
     markers_refused: bool,
+    /// The `min-replicas-to-write` that the user has given Redis itself.
+    redis_min_replicas: u32,
     restoring: bool,
     last_write: Term,
     started_from: Option<Position>,
@@ -100,6 +102,7 @@ impl Facts {
             volume: Volume::default(),
             orders: OrderTracker::default(),
             markers_refused: false,
+            redis_min_replicas: 0,
             restoring: false,
             last_write: Term::default(),
             started_from: None,

@@ -1,6 +1,7 @@
 //! The setting `min-replicas-to-write` of the master, which follows the number of replicas in sync.
 //!
-//! Invariant: the number is never below what `--quorum` needs, and a former master gets 0.
+//! Invariant: the number is never below what `--quorum` needs or the user has given Redis itself, and
+//! a former master gets 0, which the driver raises to the user's number.
 
 use alloc::format;
 use alloc::string::String;
@@ -110,7 +111,8 @@ impl MinReplicas {
 /// The lowest `min-replicas-to-write`, however few replicas are in sync. With a quorum, a write
 /// should be able to reach the other nodes of that quorum.
 pub(crate) fn floor(facts: &Facts) -> u32 {
-    facts.settings.min_replicas.min(facts.settings.quorum.saturating_sub(1))
+    let for_quorum = facts.settings.min_replicas.min(facts.settings.quorum.saturating_sub(1));
+    for_quorum.max(facts.redis_min_replicas())
 }
 
 #[cfg(test)]

@@ -209,7 +209,6 @@ fn record_setting_warnings(
     status.busy_threshold = parse_busy_threshold(values);
     for (name, problem) in setting_warnings(values, redis_timeout) {
         if let Some((flag, off_value)) = PERSISTENCE_OFF.iter().find(|(flag, _)| *flag == name) {
-            status.persistent = true;
             let off_value = if off_value.is_empty() { "\"\"" } else { off_value };
             status.missing_flags.push(format!("--{flag} {off_value}"));
         }

@@ -53,9 +53,11 @@ impl MetadataStore {
         for _ in 0..MAX_READ_ATTEMPTS {
             let is_due = self.read_run != Some(run_id);
             let Some(connection) = context.connection.clone().filter(|_| is_due) else { break };
-            match context.await_reply(read_metadata(&connection, run_id)).await {
-                WaitResult::Done(Some(metadata)) => {
+            match context.await_reply(read_text(&connection)).await {
+                WaitResult::Done(Some(text)) => {
                     self.read_run = Some(run_id);
+                    let metadata = parse_metadata(&text, run_id);
+                    context.configured_min_replicas = metadata.map(|_| parse_min_replicas(&text));
                     let is_local = context.is_local();
                     context.send_input(Input::MetadataRead { run_id, metadata, is_local }).await;
                 }
@@ -85,7 +87,8 @@ impl MetadataStore {
         {
             return Ok(());
         }
-        let text = encode_metadata(run_id, &metadata);
+        let min_replicas = context.configured_min_replicas.unwrap_or(0);
+        let text = with_min_replicas(encode_metadata(run_id, &metadata), min_replicas);
         let write = write_metadata(&connection, &text);
         let Some(result) = context.try_query(write).await?.flatten() else { return Ok(()) };
         if let Err(reason) = result {
@@ -115,12 +118,28 @@ pub(crate) async fn read_metadata(
     connection: &RedisConnection,
     run_id: RunId,
 ) -> Option<Option<StoredMetadata>> {
+    Some(parse_metadata(&read_text(connection).await?, run_id))
+}
+
+/// Reads the stored text, which may be empty. Returns `None` if Redis does not reply.
+async fn read_text(connection: &RedisConnection) -> Option<String> {
     for setting in METADATA_SETTINGS {
         if let Some(text) = try_get_setting(connection, setting).await? {
-            return Some(parse_metadata(&text, run_id));
+            return Some(text);
         }
     }
-    Some(None)
+    Some(String::new())
+}
+
+/// Adds the `min-replicas-to-write` with which Redis has started, if it has one. A restarted sidecar
+/// could not tell it from a number that a leader has set.
+fn with_min_replicas(text: String, replicas: u32) -> String {
+    let longer = format!("{text}.min-{replicas}");
+    if replicas > 0 && longer.len() <= MAX_METADATA_LEN { longer } else { text }
+}
+
+fn parse_min_replicas(text: &str) -> u32 {
+    text.split('.').find_map(|field| field.strip_prefix("min-")?.parse().ok()).unwrap_or(0)
 }
 
 async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Result<(), String>> {

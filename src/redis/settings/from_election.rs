@@ -7,10 +7,9 @@ use tokio::time::Instant;
 
 use super::checks::{SERVE_STALE_SETTING, TLS_REPLICATION_SETTING};
 use super::set_setting;
+use super::write_limits::MIN_REPLICAS_SETTING;
 use crate::task_context::{ServeStaleState, TaskContext, WaitInterrupted};
 use crate::timing::SETTINGS_CHECK_INTERVAL;
-
-const MIN_REPLICAS_SETTING: &str = "min-replicas-to-write";
 
 #[derive(Default)]
 pub(crate) struct PendingSettings {
@@ -61,6 +60,8 @@ impl PendingSettings {
         else {
             return Ok(());
         };
+        let Some(configured) = context.configured_min_replicas else { return Ok(()) };
+        let replicas = replicas.max(configured);
         let accepted = self.try_set(context, MIN_REPLICAS_SETTING, &replicas.to_string()).await?;
         let refused = self.refused.iter().any(|(it, _)| it.starts_with(MIN_REPLICAS_SETTING));
         // If the Redis of another node has refused the setting, it is not sent again: by the time

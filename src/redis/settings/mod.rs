@@ -8,6 +8,7 @@ pub(crate) mod credential_rotation;
 pub(crate) mod election_metadata;
 pub(crate) mod from_election;
 pub(crate) mod users;
+pub(crate) mod write_limits;
 
 use std::collections::BTreeMap;
 

@@ -304,6 +304,7 @@ impl World {
             // The modelled Redis has no memory limit, and can always write its files.
             redis_refuses: false,
             connected_replicas,
+            min_replicas: 0,
             fsyncs_always: self.config.persistence == Some(Fsync::Always),
             unconfirmed_for: unconfirmed.map(|(_, since)| Duration::from_micros(now - since)),
         }
