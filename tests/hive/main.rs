@@ -45,6 +45,7 @@ mod passwords;
 mod pause;
 mod quorum;
 mod read_endpoint;
+mod recovery;
 mod replication;
 mod restore;
 mod resumed_writes;
