@@ -721,6 +721,11 @@ impl World {
             };
             machine.redis.is_complete() && (self.history.lineage(data) == lineage || wins)
         });
+        // The size of another data set changes with every write, so its last report decides.
+        let peers = machine.sidecar.iter().flat_map(|sidecar| sidecar.election.status().peers);
+        let mut reported = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.copy);
+        let other_has_copy =
+            other_has_copy || reported.any(|it| it.in_sync && it.info.keys > own_data.keys());
         let is_being_copied = others().any(|(_, machine)| match machine.redis.link {
             ReplicaLink::Transfer(sync) => sync.from == source && self.now < sync.ends_at,
             ReplicaLink::Loading(sync) => sync.from == source,
