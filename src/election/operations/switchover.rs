@@ -128,6 +128,10 @@ impl Election {
         let by_operator = !matches!(initiator, SwitchoverInitiator::Leader(_));
         let to = successor::choose(&self.facts, &self.sync, to, by_operator)
             .map_err(|reason| (AdminResult::Ineligible, reason))?;
+        if self.sync.is_enabled() && !self.sync.may_begin_epoch(&self.facts, Epoch(0), to) {
+            let reason = "--sync-replicas needs more copies in reach to begin a new epoch";
+            return Err((AdminResult::Ineligible, String::from(reason)));
+        }
         self.report_phase(Phase::Prepare);
         self.begin_switchover(to, initiator, &describe_version_risk(&self.facts, to));
         Ok(())

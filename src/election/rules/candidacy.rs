@@ -68,7 +68,12 @@ fn require_electable(facts: &Facts, sync: &SyncReplicas, lease: &Lease) -> Resul
         return Err(WaitKind::Quorum.with_text(reason));
     }
     if let Some(reason) = sync.copies_unreachable_reason(facts) {
-        return Err(WaitKind::Copies.with_text(reason));
+        return Err(match facts.copies_by_node().find(|(_, copy)| copy.info.loading) {
+            Some((node, _)) => {
+                WaitKind::Node.with_text(alloc::format!("the Redis of {node} is loading"))
+            }
+            None => WaitKind::Copies.with_text(reason),
+        });
     }
     if lease.vote_blocked_until(facts, facts.settings.me).is_some() {
         return Err(WaitKind::LocalNode.with_text("an earlier leader may still have a lease"));

@@ -549,7 +549,8 @@ impl SyncReplicas {
     /// This node as a participant in beginning `epoch`; `None` unless its Redis answers and has
     /// stored the epoch, or if another node has its name.
     fn own_participant<'a>(&self, facts: &'a Facts, epoch: Epoch) -> Option<Participant<'a>> {
-        let (copy, membership) = (facts.local.responsive_copy()?, &facts.membership);
+        let (copy, membership) =
+            (facts.local.responsive_copy().filter(can_store_epoch)?, &facts.membership);
         let is_unique = !quorum::is_name_taken(facts, &membership.name, facts.settings.me);
         (is_unique && self.has_stored_epoch(facts, epoch)).then_some(Participant {
             membership,
@@ -1002,13 +1003,18 @@ impl MarkerAcks {
     }
 }
 
+fn can_store_epoch(copy: &DataCopy) -> bool {
+    !copy.info.loading
+}
+
 /// A peer as a participant in beginning an epoch. `None` if its Redis does not answer, because its
 /// copy is then neither available nor known to be lost, or if another node has its name.
 fn to_participant(facts: &Facts, node: NodeId, copy: Option<DataCopy>) -> Option<Participant<'_>> {
     let heartbeat = facts
         .heartbeat(node)
         .filter(|it| !quorum::is_name_taken(facts, &it.membership.name, node))?;
-    let (sync, copy) = (heartbeat.sync, copy.filter(|_| heartbeat.redis_responsive)?);
+    let (sync, copy) =
+        (heartbeat.sync, copy.filter(|it| heartbeat.redis_responsive && can_store_epoch(it))?);
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
     Some(Participant {
         membership: &heartbeat.membership,

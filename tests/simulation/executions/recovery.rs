@@ -234,3 +234,17 @@ fn a_member_stays_only_for_the_lists_of_the_others() {
         assert_serves_without_loss(w, remaining, 3);
     });
 }
+
+/// The sidecar of the master is dead, and the only other copy takes long to load. No epoch can
+/// begin meanwhile, and each failed switchover would begin a stream that this copy cannot continue.
+#[test]
+fn no_switchover_begins_while_a_needed_copy_loads() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, acting, slow] = start(w);
+        w.crash_redis(slow);
+        w.crash_sidecar(master);
+        w.hosts[slow].slow_load = Some(10 * SEC);
+        w.start_redis(slow);
+        assert_serves_without_loss(w, acting, 24);
+    });
+}
