@@ -53,6 +53,8 @@ pub(crate) enum Objection {
 pub(crate) enum PromotionObstacle {
     /// Other nodes cannot use it.
     Unreachable,
+    /// Its node hears too few nodes to keep a lease.
+    NoQuorum,
     /// It loads a restore or an import, or has keys of one that ended early.
     LoadsOtherData,
     FailedRecently,
@@ -77,6 +79,7 @@ impl Objection {
             Stopping => "{} is stopping",
             Promotion(Unreachable) => "other nodes cannot use the Redis of {}",
             Promotion(FailedRecently | Reported) => "{} could not be promoted recently",
+            Promotion(PromotionObstacle::NoQuorum) => "{} does not hear a quorum",
             Promotion(CannotConfirm) => "{} cannot confirm writes",
             RedisSilent => "{} has a Redis that does not answer",
             IsMaster => "the Redis of {} is already the master",
@@ -102,7 +105,9 @@ pub(crate) fn objection(
     }
     let is_planned = succession >= Succession::Restore;
     let name = &peer.map_or(&facts.membership, |it| &it.membership).name;
+    let heard = peer.map_or(facts.heartbeats().count(), |it| it.heard_peers.len());
     let obstacle = match peer {
+        _ if heard + 1 < facts.settings.quorum as usize => Some(PromotionObstacle::NoQuorum),
         _ if succession == Succession::SameMaster => None,
         Some(heartbeat) => reported_promotion_obstacle(node, heartbeat),
         None => promotion_obstacle(facts, sync),

@@ -1,7 +1,7 @@
 //! States in which the parts of members have failed separately, and stay so. The search over lasting
 //! states has found them; each test is the shortest way into one.
 
-use hive_simulation::network::PathState;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
 use hive_simulation::scenario::{A, B, C, run_scenario};
@@ -246,5 +246,27 @@ fn no_switchover_begins_while_a_needed_copy_loads() {
         w.hosts[slow].slow_load = Some(10 * SEC);
         w.start_redis(slow);
         assert_serves_without_loss(w, acting, 24);
+    });
+}
+
+fn five_durable_members(config: &mut SimConfig) {
+    (config.quorum, config.members, config.sync_replicas) = (3, 5, 2);
+}
+
+/// The master's node hears one other node, which must not return the leadership to it.
+#[test]
+fn a_node_that_hears_no_quorum_gets_no_leadership() {
+    run_scenario(5, five_durable_members, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        w.run_for(2 * SEC);
+        let master = w.agreed_master().expect("the nodes agree");
+        let [dead, one, other, between] = [1, 2, 3, 4].map(|step| (master + step) % 5);
+        w.crash_sidecar(dead);
+        [one, other].into_iter().for_each(|host| w.partition(master, host, Ports::Both));
+        w.run_for(10 * SEC);
+        assert_serves_without_loss(w, between, 1);
+        let epoch = w.highest_epoch();
+        w.assert_always(10 * SEC, "the leader stays", |w| w.highest_epoch() == epoch);
     });
 }
