@@ -147,6 +147,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         route: Route::Forward { epoch, master: redis_addr(master), run_id: HexId([master; 20]) },
         copy: None,
         redis_responsive: false,
+        cut_links: Vec::new(),
         unheard_addresses: Vec::new(),
         peers: vec![
             peer(2, master_of(2)),

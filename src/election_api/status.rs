@@ -32,6 +32,8 @@ pub struct ElectionStatus {
     /// Addresses that DNS or `--peer` lists and at which no node was ever heard, each with the time
     /// since it was listed.
     pub unheard_addresses: Vec<(NodeId, Duration)>,
+    /// The pairs of reachable peers of which at least one has not heard the other for a while.
+    pub cut_links: Vec<[NodeId; 2]>,
     /// This node has received a stop signal.
     pub stopping: bool,
     /// Why this node neither leads nor follows; empty if it does.

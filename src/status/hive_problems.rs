@@ -73,6 +73,11 @@ impl HiveSettings {
         let obstacles = view.write_obstacles(writes).into_iter();
         let mut problems: Vec<Problem> =
             obstacles.filter_map(|it| write_problem(it, view, is_standby)).collect();
+        // A hive serves through many cuts, so a cut is reported only as a cause of an outage.
+        let cuts = view.cut_links.first().filter(|_| !problems.is_empty());
+        problems.extend(cuts.map(|[one, other]| {
+            Problem::new(Code::LinkCut, &[&one.ip, &other.ip]).with_nodes([one.ip, other.ip])
+        }));
         problems.extend(requested_states(view));
         problems.extend(waiting_problem(view, me));
         problems.extend(awaited_disks_problem(view, &self.member_name));

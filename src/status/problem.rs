@@ -260,7 +260,7 @@ problems! {
         says "there is no leader: no Redis accepts writes"
         means "clients wait, and receive an error after `--hold-timeout`"
         advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
-        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow;
+        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "clients are refused, and no node becomes master until somebody ends the pause"
@@ -280,7 +280,7 @@ problems! {
         says "the leader has no lease: fewer nodes than --quorum {} follow it"
         means "no request is forwarded to the master, so that there are never two masters"
         advice "restore the missing nodes, or the network between the nodes; do not lower `--quorum`"
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
     StartsSoon "starts-soon" Outage
         says "the hive starts by itself {}, without the disk of {}. In reach: {}"
         means "no Redis has kept running, and the disks in reach have every acknowledged write. The hive prefers all members, so it waits 30 s for the others"
@@ -303,7 +303,7 @@ problems! {
         means "no node leads until enough nodes reach each other"
         advice "restore the missing nodes, or the network between the nodes; lowering `--quorum` makes two masters possible"
         see "operate/troubleshooting.md#a-machine-died"
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted MemberMissing;
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
     WaitsForMembers "waits-for-members" Outage
         says "the hive cannot begin a new epoch without {}: {}{}"
         means "a copy that is new, or whose Redis has restarted, may lack acknowledged writes. It counts only in a new epoch, which needs enough copies that count, or all members"
@@ -315,7 +315,7 @@ problems! {
         means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
         advice "bring the other members back; if their data are lost for good, see the page"
         see "reference/guarantees.md#--sync-replicas"
-        because WaitsForMembers PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberMissing;
+        because WaitsForMembers PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberMissing;
     MasterSilent "master-silent" Outage
         says "the master {} does not answer this node"
         means "requests of clients hang, or get `-BUSY`. A master that hangs is replaced after `--redis-timeout`, but not during a script or a pause, and not if only this node is cut off from it"
@@ -326,7 +326,7 @@ problems! {
         means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
         advice "bring the replicas back, or wait until they have copied the data"
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
+        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "clients get `-UNCONFIRMED` after `--hold-timeout`"
@@ -362,7 +362,7 @@ problems! {
         says "{} waits for another node: {}"
         means "an empty Redis does not become master while another node might hold data"
         advice "wait; if it lasts, check the node in the message: is its pod running, with the same `--name` and secret?"
-        because PeerRefused NodeSilent NodeDeaf RedisElsewhere;
+        because PeerRefused NodeSilent NodeDeaf LinkCut RedisElsewhere;
     OtherBackups "other-backups" Outage
         says "the hive is empty, and {} only has backups of another hive: {}"
         means "clients wait, because this may be the same hive under a new name"
@@ -566,6 +566,10 @@ problems! {
         says "{} does not receive the messages of this node, although its own messages arrive here"
         means "the network works in one direction only, so neither node relies on the other"
         advice "check the NetworkPolicy (port 6390) on both sides";
+    LinkCut "link-cut" Risk
+        says "{} and {} do not reach each other, although this node reaches both"
+        means "the node with the best copy may reach too few members to lead, or a replica cannot reach its master. This is reported only while writes are down"
+        advice "repair the network between these two nodes, and check their NetworkPolicy (ports 6390 and 6379)";
     MemberMissing "member-missing" Risk
         says "the member {} is missing: {} of {} members are left"
         means "a member that was stopped still counts for the quorum. If another one stops or fails, writes may stop"

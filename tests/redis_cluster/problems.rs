@@ -32,7 +32,9 @@ fn in_cluster(code: Code) -> Result<&'static str, &'static str> {
             Ok("Redis does not answer")
         }
         RedisProtected | RedisClosed => Ok("Redis is in protected mode"),
-        RedisBound | RedisIsolated | NodeDeaf => Ok("this node has not met all others yet"),
+        RedisBound | RedisIsolated | NodeDeaf | LinkCut => {
+            Ok("this node has not met all others yet")
+        }
         PeerLogin | CopyRights | MasterAuth => Ok("refuses the password with which this Redis"),
         UsersMissing | UsersFile => Ok("UserSync::problem"),
         PeerRefused => Ok("has another secret"),

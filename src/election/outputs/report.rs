@@ -1,7 +1,7 @@
 //! What people see of the election: the events for the journal, the status, and the answers to
 //! requests. Nothing is decided here.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -217,6 +217,7 @@ impl Election {
             redis_responsive: facts.local.is_responsive(),
             peers: facts.peers.iter().filter_map(peer).collect(),
             unheard_addresses: unheard_addresses(facts),
+            cut_links: cut_links(facts),
             stopping: facts.role.is_stopping(),
             wait_reason: self.event_log.wait_reason.clone(),
             master_offset: facts.master_copy().map(|copy| copy.info.offset),
@@ -323,6 +324,21 @@ fn unheard_addresses(facts: &Facts) -> Vec<(NodeId, Duration)> {
     let is_known = |addr| facts.peers.get(facts.addresses.node_at(addr)).is_some();
     let unheard = facts.addresses.listed().filter(|(addr, _)| !is_known(*addr));
     unheard.map(|(addr, address)| (addr, facts.elapsed(address.added_at()))).collect()
+}
+
+/// A node that has just started gets `--peer-timeout` to meet the others.
+fn cut_links(facts: &Facts) -> Vec<[NodeId; 2]> {
+    let is_established =
+        |peer: &KnownPeer| facts.elapsed(peer.first_heard_at) >= facts.settings.peer_timeout;
+    let peers = facts.reachable().filter(|(_, peer, it)| is_established(peer) && !it.stopping);
+    let peers: Vec<_> = peers.map(|(node, _, heartbeat)| (node, &heartbeat.heard_peers)).collect();
+    let mut links = BTreeSet::new();
+    for (by, heard) in &peers {
+        let unheard =
+            peers.iter().filter(|(node, _)| node != by && heard.iter().all(|it| it.node != *node));
+        links.extend(unheard.map(|(node, _)| [*by.min(node), *by.max(node)]));
+    }
+    links.into_iter().collect()
 }
 
 impl EventLog {

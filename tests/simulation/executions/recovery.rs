@@ -270,3 +270,20 @@ fn a_node_that_hears_no_quorum_gets_no_leadership() {
         w.assert_always(10 * SEC, "the leader stays", |w| w.highest_epoch() == epoch);
     });
 }
+
+/// The node that is asked hears both others, and so misses no member itself.
+#[test]
+fn status_names_a_cut_between_two_other_nodes() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, between, far] = start(w);
+        w.partition(master, far, Ports::Both);
+        w.crash_redis(between);
+        w.lose_volume(between);
+        w.start_redis(between);
+        w.run_for(10 * SEC);
+        let first = w.read_status(between).remove(0).problem;
+        let mut ends = [master, far].map(|host| w.hosts[host].ip);
+        ends.sort();
+        assert_eq!((first.code, &first.nodes[..]), (Code::LinkCut, &ends[..]), "{first}");
+    });
+}
