@@ -85,7 +85,7 @@ impl ElectionStatus {
             return obstacles;
         };
         let refuses = if self.copy.is_some_and(|copy| copy.info.run_id == master.run_id) {
-            // Every node sees a shortage of confirmations by itself.
+            // A shortage of confirmations is an obstacle already.
             let own = self.obstacle_at_master(facts).filter(|_| shortage.is_none());
             let refuses = facts.redis_refuses || own.is_some();
             obstacles.extend(own);
@@ -93,7 +93,7 @@ impl ElectionStatus {
         } else if let Some(peer) =
             self.peers.iter().find(|peer| peer.reachable && peer.redis == Some(master.addr))
         {
-            peer.problems.contains(NodeProblem::Writes)
+            peer.problems.contains(NodeProblem::Writes) && shortage.is_none()
         } else {
             // No sidecar speaks for the master, so its own `INFO` has to do.
             let required = self.lowest_min_replicas;
@@ -105,6 +105,19 @@ impl ElectionStatus {
         };
         obstacles.extend(refuses.then_some(WriteObstacle::MasterRefuses(master.addr.ip)));
         obstacles
+    }
+
+    /// Whether the local Redis is the master, and no write to it succeeds ([`NodeProblem::Writes`]).
+    /// Every node sees a shortage of confirmations by itself, unless it hears more members than this one.
+    pub fn is_refusing_master(&self, facts: WriteFacts) -> bool {
+        let master = self.leadership.map(|it| it.master.run_id);
+        let misses_member = self.members.as_ref().is_some_and(|it| !it.absent.is_empty());
+        let is_refusal = |it: &WriteObstacle| match it {
+            WriteObstacle::TooFewConfirm { .. } => misses_member,
+            _ => matches!(it, WriteObstacle::MasterRefuses(_)),
+        };
+        self.copy.is_some_and(|copy| Some(copy.info.run_id) == master)
+            && self.write_obstacles(facts).iter().any(is_refusal)
     }
 
     fn obstacle_at_master(&self, facts: WriteFacts) -> Option<WriteObstacle> {

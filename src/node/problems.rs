@@ -13,7 +13,7 @@ use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     DataCopy, ElectionStatus, MAX_ADDRESSES, NodeProblem, NodeProblems, PeerState, RedisRole,
-    WriteFacts, WriteObstacle,
+    WriteFacts,
 };
 use hive_redis::client::Endpoint;
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
@@ -89,13 +89,7 @@ impl ProblemDetector {
                         || unusable),
             ),
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
-            (
-                NodeProblem::Writes,
-                snapshot
-                    .view
-                    .write_obstacles(write_facts(snapshot))
-                    .contains(&WriteObstacle::MasterRefuses(self.me)),
-            ),
+            (NodeProblem::Writes, snapshot.view.is_refusing_master(write_facts(snapshot))),
             (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
             (NodeProblem::Format, redis_status.problems.iter().any(is_own_format)),
             (NodeProblem::Rescued, redis_status.volume.iter().any(|it| it.kept().next().is_some())),

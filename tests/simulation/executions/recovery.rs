@@ -287,3 +287,25 @@ fn status_names_a_cut_between_two_other_nodes() {
         assert_eq!((first.code, &first.nodes[..]), (Code::LinkCut, &ends[..]), "{first}");
     });
 }
+
+/// The witness knows that the replica's copy is lost, and the master's node does not.
+#[test]
+fn a_witness_reports_that_the_master_waits_for_a_replica() {
+    let configure = |config: &mut SimConfig| {
+        (config.quorum, config.members) = (2, 3);
+        (config.sync_replicas, config.sync_preferred) = (1, true);
+    };
+    run_scenario(3, configure, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        w.start_writers();
+        let master = w.agreed_master().expect("the nodes agree");
+        let replica = if master == A { B } else { A };
+        w.partition(master, replica, Ports::Both);
+        w.crash_redis(replica);
+        w.start_redis(replica);
+        w.run_for(10 * SEC);
+        let problems = w.read_status(C);
+        assert!(problems.iter().any(|it| it.problem.code == Code::MasterRefuses), "{problems:?}");
+    });
+}

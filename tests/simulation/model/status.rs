@@ -234,8 +234,9 @@ impl World {
     /// heartbeat report those that only the master's node can see.
     fn publish_write_obstacles(&mut self, host: usize) -> Vec<WriteObstacle> {
         let facts = self.write_facts(host);
-        let mut obstacles = self.running_sidecar(host).election.status().write_obstacles(facts);
-        let refuses = obstacles.contains(&WriteObstacle::MasterRefuses(self.hosts[host].ip));
+        let view = self.running_sidecar(host).election.status();
+        let (mut obstacles, refuses) =
+            (view.write_obstacles(facts), view.is_refusing_master(facts));
         let problems = self.node_problems(host, refuses);
         if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
             sidecar.election.set_problems(problems);
