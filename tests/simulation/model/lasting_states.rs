@@ -171,7 +171,7 @@ impl Case {
                 state.bring_about(&mut oracle, &hosts, &mut rng);
                 oracle.check_recovery(&mut rng)?;
             }
-            oracle.check_repair()
+            oracle.check_repair(&mut rng)
         });
         oracle.into_outcome(result.and_then(|result| result).err())
     }

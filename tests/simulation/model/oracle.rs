@@ -61,6 +61,8 @@ pub(crate) struct Oracle {
     has_planted_fault: bool,
     /// The members that have lost their data, until they have it again by their own `status`.
     without_data: BTreeSet<usize>,
+    /// A person has started the hive from empty volumes, so others may hold another data set.
+    has_started_empty: bool,
     /// The writes that the hive need not serve any more.
     excused: BTreeSet<WriteId>,
     /// The writes whose last volume a fault has destroyed, or a person has discarded.
@@ -78,6 +80,7 @@ impl Oracle {
             mode: case.mode,
             has_planted_fault: case.ablation.is_some(),
             without_data: BTreeSet::new(),
+            has_started_empty: false,
             excused: BTreeSet::new(),
             erased: BTreeSet::new(),
             split_at: None,
@@ -212,9 +215,26 @@ impl Oracle {
         let machine = &self.world.hosts[host];
         let is_volume_lost = self.mode == Mode::Persistent && machine.volume.files.is_empty();
         let volume_counts = self.mode == Mode::Persistent && !self.world.config.sync_preferred;
+        // "Each Redis holds a text about its copy", which only its sidecar keeps up to date.
+        let redis = &machine.redis;
+        let described = redis.metadata.and_then(|text| text.copy).map(|copy| copy.replid);
+        let has_other_copy = redis.alive
+            && !self.world.is_awake(host)
+            && described.is_some_and(|it| it != redis.replid && it != redis.replid2);
         is_volume_lost
+            || has_other_copy
             || self.world.has_flushed(host)
             || (!volume_counts && self.memory(host).is_none())
+    }
+
+    /// "Until a person chooses, a running hive continues without that volume, and a stopped one does
+    /// not start."
+    fn has_two_data_sets(&self) -> bool {
+        let files = self.world.hosts.iter().map(|host| host.volume.files);
+        let mut lineages =
+            files.filter(|it| !it.is_empty()).map(|it| self.world.history.lineage(it));
+        self.has_started_empty
+            && lineages.next().is_some_and(|first| lineages.any(|it| it != first))
     }
 
     fn has_data_again(&self, host: usize) -> bool {
@@ -292,8 +312,11 @@ impl Oracle {
         let with_data = present.clone().filter(|host| !self.without_data.contains(host)).count();
         let (present, replicas) = (present.count(), config.sync_replicas as usize);
         match self.mode {
+            _ if self.has_two_data_sets() => false,
+            // "An empty Redis does not become master while another node might hold data."
+            _ if with_data == 0 => group.len() == self.world.hosts.len(),
             // "The last node that is left still serves."
-            Mode::Available => with_data > 0 || group.len() == self.world.hosts.len(),
+            Mode::Available => true,
             // "It serves only while two of three nodes are there", or in general: a quorum, K copies
             // beside the master's, and D - K members with their data or else all D.
             Mode::Durable | Mode::Persistent => {
@@ -311,7 +334,9 @@ impl Oracle {
             group.iter().any(|it| hosts[*it].redis.is_complete() && !self.without_data.contains(it))
         };
         let is_fast = |host: usize| hosts[host].slow_load.is_none();
-        if self.sufficient_group(is_fast).is_some_and(has_running_copy) {
+        // An election waits for a copy that is loading, if that may be the best one.
+        let is_loading = hosts.iter().any(|it| it.redis.alive && it.redis.is_loading());
+        if !is_loading && self.sufficient_group(is_fast).is_some_and(has_running_copy) {
             return FAILOVER + FULL_SYNC;
         }
         // The master may have to load its volume before a replica can load its full sync.
@@ -368,7 +393,7 @@ impl Oracle {
                 }
                 // A member has copied the data meanwhile.
                 (_, Some(_)) => Ok(()),
-                (_, None) => match self.follow_status(rng)? {
+                (_, None) => match self.follow_status(has_waited, rng)? {
                     Some(codes) if has_waited => Err(format!("status names no step: {codes}")),
                     codes => {
                         is_patient = codes.is_some();
@@ -385,7 +410,7 @@ impl Oracle {
     }
 
     /// Repairs every part. All members must then get the same data, and have lost nothing.
-    pub fn check_repair(&mut self) -> Result<(), String> {
+    pub fn check_repair(&mut self, rng: &mut Rng) -> Result<(), String> {
         self.world.log(0, || "==== all is repaired".into());
         for host in 0..self.world.hosts.len() {
             self.start_member(host);
@@ -393,6 +418,9 @@ impl Oracle {
             self.upgrade(host);
         }
         self.run_until(self.budget() + DETECTION, World::copies_equal);
+        if self.has_two_data_sets() {
+            self.follow_status(true, rng)?;
+        }
         let group = self.sufficient_group(|_| true);
         let has_recovered = self.await_write(group.as_deref(), self.budget())
             && self.run_until(self.budget() + 70 * SEC, World::copies_equal);
@@ -408,7 +436,7 @@ impl Oracle {
 impl Oracle {
     /// Runs `redis-hive status` in a pod, and takes the first step that it names. If there is none
     /// but to wait, returns the codes of its problems.
-    fn follow_status(&mut self, rng: &mut Rng) -> Result<Option<String>, String> {
+    fn follow_status(&mut self, has_waited: bool, rng: &mut Rng) -> Result<Option<String>, String> {
         let mut pods = self.world.shuffled_hosts();
         pods.retain(|host| self.world.is_awake(*host));
         let Some(&pod) = pods.first() else {
@@ -420,7 +448,7 @@ impl Oracle {
         let problems: Vec<Problem> = problems.collect();
         problems.iter().for_each(|problem| self.world.log(pod, || format!("status: {problem}")));
         // "If `status` reports that the hive starts by itself, wait."
-        for problem in problems.iter().take_while(|it| it.code != Code::StartsSoon) {
+        for problem in problems.iter().take_while(|it| has_waited || it.code != Code::StartsSoon) {
             if self.follow_advice(pod, problem, rng)? {
                 self.world.log(pod, || format!("==== the step of {:?} is taken", problem.code));
                 self.outcome.steps.push(problem.code);
@@ -453,6 +481,8 @@ impl Oracle {
                 let missing = self.named_hosts(problem.split(':').next().unwrap_or_default());
                 any(self, &missing, rng.pick(&[Oracle::start_member, Oracle::replace_member]))
             }
+            Code::LineageConflict => self.choose_data_set(pod, problem, rng)?,
+            Code::LinkCut => self.repair_link(at[0], at[1]),
             Code::MemberMissing => any(self, &self.named_hosts(problem), Oracle::start_member),
             Code::NodeSilent | Code::NodeDeaf => any(self, &at, Oracle::start_member),
             Code::RedisSilent | Code::RedisAbsent | Code::RedisHangs => {
@@ -522,7 +552,11 @@ impl Oracle {
         let kept = best.map(|host| self.world.hosts[host].volume.files);
         self.apply_fault(|world| missing.iter().for_each(|host| world.crash_node(*host)));
         self.run_until(DETECTION, |_| false);
-        let (result, answer) = self.world.start_without(pod, missing);
+        let (result, answer) = self.run_start_without(pod, missing);
+        if result == AdminResult::Conflict && answer.starts_with("the hive has started") {
+            // The disks have proved enough once they were loaded.
+            return Ok(true);
+        }
         let Some(master) = self.data_members().into_iter().find(|it| self.world.is_master(*it))
         else {
             return Err(format!("start-without fails: {result:?}, {answer}"));
@@ -541,25 +575,73 @@ impl Oracle {
         self.excused.extend(lost);
         // The hive has continued without their data.
         self.without_data.extend(missing);
+        self.has_started_empty |= kept.is_none();
         Ok(true)
+    }
+
+    /// Runs one of the commands that keep a data set. Returns `false` if it is refused, which it is
+    /// while a member is missing.
+    fn choose_data_set(
+        &mut self,
+        pod: usize,
+        problem: &str,
+        rng: &mut Rng,
+    ) -> Result<bool, String> {
+        let has_redis = |host: &usize| self.world.is_awake(*host) && self.is_linked(pod, *host);
+        let Some(pod) = self.data_members().into_iter().find(has_redis) else { return Ok(false) };
+        let commands: Vec<&str> = problem.split('`').skip(1).step_by(2).collect();
+        let discarded = self.named_hosts(rng.pick(&commands));
+        let data: Vec<Dataset> =
+            discarded.iter().map(|it| self.world.hosts[*it].volume.files).collect();
+        match self.run_start_without(pod, &discarded) {
+            (AdminResult::Done, _) => {}
+            (AdminResult::Conflict, _) => return Ok(false),
+            (result, answer) => return Err(format!("start-without fails: {result:?}, {answer}")),
+        }
+        // "The other data is rescued, and then overwritten."
+        let history = &self.world.history;
+        let is_discarded = |write: &WriteId| {
+            data.iter()
+                .any(|it| history.lineage(*it) == history.lineage(history.dataset_after(*write)))
+        };
+        self.excused.extend((0..history.next_write()).filter(is_discarded));
+        self.without_data.extend(discarded);
+        Ok(true)
+    }
+
+    fn run_start_without(&mut self, pod: usize, names: &[usize]) -> (AdminResult, String) {
+        let first = self.world.start_without(pod, names);
+        if !first.1.contains("try again when it has finished") {
+            return first;
+        }
+        self.run_until(self.budget(), |world| {
+            world.hosts.iter().all(|it| !(it.redis.alive && it.redis.is_loading()))
+        });
+        self.run_until(SEC, |_| false);
+        self.world.start_without(pod, names)
     }
 }
 
 /// What a person can repair. Each step returns whether it has changed anything.
 impl Oracle {
     fn start_member(&mut self, host: usize) -> bool {
-        let cut = (0..self.world.hosts.len()).filter(|other| !self.is_linked(host, *other));
-        let cut: Vec<usize> = cut.collect();
-        for other in &cut {
-            self.world.set_path(host, *other, Ports::Both, PathState::Open);
-            self.world.set_path(*other, host, Ports::Both, PathState::Open);
-        }
-        self.world.reset_links_of_dead_sidecars();
+        let others = 0..self.world.hosts.len();
+        let was_cut = others.fold(false, |was_cut, other| self.repair_link(host, other) | was_cut);
         let was_awake = self.world.is_awake(host);
         let has_started = self.start_redis(host);
         self.world.thaw_sidecar(host);
         self.world.start_sidecar(host);
-        has_started || !was_awake || !cut.is_empty()
+        has_started || !was_awake || was_cut
+    }
+
+    fn repair_link(&mut self, one: usize, other: usize) -> bool {
+        let was_cut = !self.is_linked(one, other);
+        if was_cut {
+            self.world.set_path(one, other, Ports::Both, PathState::Open);
+            self.world.set_path(other, one, Ports::Both, PathState::Open);
+            self.world.reset_links_of_dead_sidecars();
+        }
+        was_cut
     }
 
     /// "Start it elsewhere under the same name, with an empty volume: only writes that no other copy
