@@ -77,11 +77,14 @@ enum SwitchoverStep {
     /// Waiting for the successor to reach the paused master's offset. The fields are that offset
     /// and the start of the wait.
     CatchingUp(u64, Time),
+    /// Waiting for the members to store the next epoch. That may take a write to their disks, and so
+    /// gets all remaining time. The master stays as it is, because an undone demotion would begin a
+    /// stream that a loading replica cannot continue.
+    AwaitingEpoch,
     /// Detaching the master. It does not follow the successor yet: if the successor failed with a
     /// byte missing, the master would receive a full copy that is older than its own.
     Demoting,
-    /// Waiting for the successor to reach this final offset of the detached master, and for the members
-    /// to store the next epoch. That may take a write to their disks, and so gets all remaining time.
+    /// Waiting for the successor to reach this final offset of the detached master.
     AwaitingFinalOffset(u64),
     /// Undoing the demotion of the master. The `Time` is when the rollback began.
     RollingBack(Rollback, Time),
@@ -264,6 +267,10 @@ impl Election {
             }
             SwitchoverStep::PausingWrites => return self.advance_after_pause(now),
             SwitchoverStep::CatchingUp(offset, _) if self.poll_successor_offset(offset, now) => {
+                self.role.set_switchover_step(SwitchoverStep::AwaitingEpoch);
+            }
+            SwitchoverStep::AwaitingEpoch => {
+                self.try_begin_epoch(self.role.switchover()?.successor)?;
                 self.send_master_order(RedisOrder::Detach);
                 self.role.set_switchover_step(SwitchoverStep::Demoting);
             }
@@ -671,7 +678,8 @@ impl Role {
             SwitchoverStep::CheckingSuccessor
             | SwitchoverStep::HoldingClients(_)
             | SwitchoverStep::PausingWrites
-            | SwitchoverStep::CatchingUp(..) => false,
+            | SwitchoverStep::CatchingUp(..)
+            | SwitchoverStep::AwaitingEpoch => false,
         })
     }
 
@@ -685,6 +693,7 @@ impl Role {
             }
             SwitchoverStep::CatchingUp(_, since) => *since + settings.stretch(CATCH_UP_TIMEOUT),
             SwitchoverStep::PausingWrites
+            | SwitchoverStep::AwaitingEpoch
             | SwitchoverStep::Demoting
             | SwitchoverStep::AwaitingFinalOffset(_) => {
                 switchover.started_at + settings.stretch(SWITCHOVER_TIMEOUT)
@@ -713,6 +722,7 @@ impl Switchover {
             SwitchoverStep::CatchingUp(..) | SwitchoverStep::AwaitingFinalOffset(..) => {
                 "waiting for its offset"
             }
+            SwitchoverStep::AwaitingEpoch => "the members store the next epoch",
             SwitchoverStep::Demoting => "the old master is being detached",
             SwitchoverStep::RollingBack(..) => "it is being undone",
         };

@@ -309,3 +309,17 @@ fn a_witness_reports_that_the_master_waits_for_a_replica() {
         assert!(problems.iter().any(|it| it.problem.code == Code::MasterRefuses), "{problems:?}");
     });
 }
+
+/// The master's own disk cannot store an epoch, and the copy that could has begun to load. Each
+/// demotion would begin a stream that this copy cannot continue.
+#[test]
+fn a_switchover_demotes_no_master_before_its_epoch_is_stored() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, other, slow] = start(w);
+        w.hosts[slow].slow_load = Some(15 * SEC);
+        w.force_full_sync(slow);
+        w.hosts[master].volume.failing = true;
+        w.run_for(8 * SEC);
+        assert_serves_without_loss(w, other, 12);
+    });
+}
