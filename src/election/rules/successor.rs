@@ -170,11 +170,14 @@ pub(crate) fn promotion_obstacle(facts: &Facts, sync: &SyncReplicas) -> Option<P
     let is_needed = facts.role.is_needed();
     let retention = if is_needed { PROMOTION_RETRY_DELAY } else { PROMOTION_FAILURE_RETENTION };
     let has_failed = facts.orders.promotion_failed_within(retention, facts.now());
+    let cannot_record =
+        sync.is_enabled() && facts.confirms_by_record() && facts.is_volume_failing();
+    let cannot_confirm = cannot_record || sync.cannot_confirm_writes(facts);
     let obstacles = [
         (facts.is_redis_unreachable() && !is_needed, PromotionObstacle::Unreachable),
         (facts.is_restoring() || facts.has_abandoned_load(), PromotionObstacle::LoadsOtherData),
         (has_failed, PromotionObstacle::FailedRecently),
-        (sync.cannot_confirm_writes(facts) && !is_needed, PromotionObstacle::CannotConfirm),
+        (cannot_confirm && !is_needed, PromotionObstacle::CannotConfirm),
         (facts.is_passed_over(), PromotionObstacle::Discarded),
     ];
     obstacles.into_iter().find_map(|(applies, obstacle)| applies.then_some(obstacle))

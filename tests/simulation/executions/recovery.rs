@@ -1,6 +1,7 @@
 //! States in which the parts of members have failed separately, and stay so. The search over lasting
 //! states has found them; each test is the shortest way into one.
 
+use hive_election::RedisOrder;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
@@ -321,5 +322,21 @@ fn a_switchover_demotes_no_master_before_its_epoch_is_stored() {
         w.hosts[master].volume.failing = true;
         w.run_for(8 * SEC);
         assert_serves_without_loss(w, other, 12);
+    });
+}
+
+/// The two others can begin an epoch, and the node between them must not vote for ever for one that
+/// cannot.
+#[test]
+fn a_node_whose_disk_fails_ranks_last() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, between, far] = start(w);
+        w.freeze_sidecar(between, 10 * SEC);
+        w.partition(master, far, Ports::Both);
+        w.hosts[master].volume.failing = true;
+        w.run_for(5 * SEC);
+        w.send_external_order(master, RedisOrder::Detach);
+        w.run_for(5 * SEC);
+        assert_serves_without_loss(w, between, 10);
     });
 }
