@@ -329,7 +329,7 @@ fn outranks_surviving_master(
     proposed: &SurvivingMaster,
     version: RankingVersion,
 ) -> bool {
-    let Some(own) = facts.local.complete_copy() else {
+    let Some(own) = facts.local.complete_copy().filter(|_| facts.local.is_responsive()) else {
         return false;
     };
     // A replica cannot be ahead of its master. A higher offset only means that the candidate

@@ -5,7 +5,7 @@ use hive_election::RedisOrder;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
-use hive_simulation::scenario::{A, B, C, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{SEC, SimConfig, World};
 use hive_status::problem::Code;
 
@@ -338,5 +338,26 @@ fn a_node_whose_disk_fails_ranks_last() {
         w.send_external_order(master, RedisOrder::Detach);
         w.run_for(5 * SEC);
         assert_serves_without_loss(w, between, 10);
+    });
+}
+
+/// After a split brain, the better copy hangs beside its running sidecar.
+#[test]
+fn a_copy_that_hangs_does_not_outrank_a_master_that_answers() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_for(SEC);
+        w.crash_sidecar(A);
+        w.isolate(A, Ports::Both);
+        w.expect(10 * SEC, "another master is elected", |w| w.is_master(B) || w.is_master(C));
+        let (hung, dead) = if w.is_master(B) { (B, C) } else { (C, B) };
+        w.run_for(2 * SEC);
+        w.crash_node(dead);
+        w.freeze_redis(hung, 1_000 * SEC);
+        w.run_for(15 * SEC);
+        w.heal_network();
+        w.start_sidecar(A);
+        assert!(w.await_write(A, 12 * SEC), "writes stay down");
     });
 }
