@@ -148,6 +148,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         copy: None,
         redis_responsive: false,
         cut_links: Vec::new(),
+        conflict: Vec::new(),
         unheard_addresses: Vec::new(),
         peers: vec![
             peer(2, master_of(2)),

@@ -10,7 +10,7 @@ use super::Route;
 use super::settings::{Member, Membership, Place};
 use super::types::{DataCopy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Version, WallTime};
 use super::volume::VolumeStatus;
-use crate::string_enum;
+use crate::{DataSetHolders, string_enum};
 
 /// A snapshot of the election on this node.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct ElectionStatus {
     pub unheard_addresses: Vec<(NodeId, Duration)>,
     /// The pairs of reachable peers of which at least one has not heard the other for a while.
     pub cut_links: Vec<[NodeId; 2]>,
+    /// The data sets among which a person has to choose; empty if the hive can choose.
+    pub conflict: Vec<DataSetHolders>,
     /// This node has received a stop signal.
     pub stopping: bool,
     /// Why this node neither leads nor follows; empty if it does.

@@ -144,8 +144,6 @@ pub struct VolumeStatus {
     /// When the hive starts without them, if the stored copies in reach are enough (rule 9.4). It is
     /// zero while only a member that loads is waited for.
     pub starts_in: Option<Duration>,
-    /// The data sets among which a person has to choose; empty if there is only one (rule 9.10).
-    pub conflict: Vec<DataSetHolders>,
     /// The local copy is not replaced, because it must be kept and its rescue fails (rule 9.9).
     pub awaits_rescue: bool,
 }

@@ -14,7 +14,7 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
     let own = view.copy.filter(|_| view.redis_responsive).map(|copy| (own_name, copy));
     let mut disks: Vec<(&str, DataCopy)> = peers.chain(own).collect();
     disks.sort_by_key(|(name, _)| *name);
-    let has_conflict = view.volume.as_ref().is_some_and(|volume| !volume.conflict.is_empty());
+    let has_conflict = !view.conflict.is_empty();
     let is_complete = view.volume.as_ref().is_some_and(|volume| volume.missing.is_empty());
     if view.leadership.is_some()
         || (has_conflict && is_complete)

@@ -6,10 +6,10 @@ use hive_election_api::{DataSetHolders, ElectionStatus};
 use crate::problem::{Code, Problem};
 
 pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec<Problem> {
-    let (Some(volume), me) = (&view.volume, view.me.ip) else { return Vec::new() };
+    let me = view.me.ip;
     let blocked = || Problem::new(Code::RescueBlocks, &[&me, &own_name]).with_nodes([me]);
-    let blocked = volume.awaits_rescue.then(blocked);
-    blocked.into_iter().chain(conflict_problem(&volume.conflict)).collect()
+    let blocked = view.volume.as_ref().is_some_and(|volume| volume.awaits_rescue).then(blocked);
+    blocked.into_iter().chain(conflict_problem(&view.conflict)).collect()
 }
 
 /// Names the command that keeps each data set, which is the one that discards all others.

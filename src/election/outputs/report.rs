@@ -218,6 +218,7 @@ impl Election {
             peers: facts.peers.iter().filter_map(peer).collect(),
             unheard_addresses: unheard_addresses(facts),
             cut_links: cut_links(facts),
+            conflict: stored_copy::conflicting_data_sets(facts, &self.sync),
             stopping: facts.role.is_stopping(),
             wait_reason: self.event_log.wait_reason.clone(),
             master_offset: facts.master_copy().map(|copy| copy.info.offset),
@@ -280,7 +281,6 @@ impl Election {
         Some(VolumeStatus {
             record: facts.volume.record().cloned(),
             recorded: volume::is_recorded(facts, pause),
-            conflict: stored_copy::conflicting_data_sets(facts, sync),
             awaits_rescue: self.rescue.awaits_rescue(facts, sync, pause),
             starts_in: missing
                 .first()

@@ -146,6 +146,9 @@ pub(crate) fn validate_start_without(
     names: &[String],
     is_running: bool,
 ) -> Result<(), String> {
+    if facts.settings.witness {
+        return Err(String::from("a witness has no volume: run this in a pod with a Redis"));
+    }
     if !facts.settings.persistence {
         return Err(String::from("this node has no --persistence, so it waits for no volume"));
     }

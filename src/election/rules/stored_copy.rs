@@ -126,6 +126,10 @@ fn is_in_use(facts: &Facts, writes: WriteLevel) -> bool {
 
 /// The data sets among which a person has to choose; empty if the hive can choose.
 pub(crate) fn conflicting_data_sets(facts: &Facts, sync: &SyncReplicas) -> Vec<DataSetHolders> {
+    let mut heard = facts.heartbeats();
+    if !facts.settings.persistence && heard.all(|(_, _, it)| it.volume.is_none()) {
+        return Vec::new();
+    }
     let mut members: Vec<MemberCopy> = member_copies(facts, sync).collect();
     let is_held_back = members.iter().any(|it| it.state.held_back.is_some());
     let is_running = members.iter().any(|it| it.copy.is_running());

@@ -361,3 +361,19 @@ fn a_copy_that_hangs_does_not_outrank_a_master_that_answers() {
         assert!(w.await_write(A, 12 * SEC), "writes stay down");
     });
 }
+
+#[test]
+fn a_witness_reports_two_data_sets() {
+    run_scenario(3, durable_volumes, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        w.write_some(A, 5);
+        (A..=C).for_each(|host| w.crash_node(host));
+        let other = w.foreign_volume(5, Default::default(), &["A", "B"]);
+        w.replace_volume(B, other);
+        (A..=C).for_each(|host| w.start_node(host));
+        w.run_for(5 * SEC);
+        let first = w.read_status(C).remove(0).problem;
+        assert_eq!(first.code, Code::LineageConflict, "{first}");
+    });
+}

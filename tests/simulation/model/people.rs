@@ -65,7 +65,7 @@ impl World {
     /// The data sets among which the `status` of this node asks a person to choose.
     pub fn conflict_seen_by(&self, host: usize) -> Vec<DataSetHolders> {
         let status = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.election.status());
-        status.and_then(|status| status.volume).map_or(Vec::new(), |volume| volume.conflict)
+        status.map_or(Vec::new(), |status| status.conflict)
     }
 
     /// If `status` asks a person to choose, discards the volumes that came from outside.
@@ -73,8 +73,10 @@ impl World {
         let is_foreign = |w: &World, host: &usize| {
             w.people.foreign_lineages.contains(&w.history.lineage(w.hosts[*host].volume.files))
         };
-        let asks =
-            |w: &World| w.own_hosts().into_iter().find(|it| !w.conflict_seen_by(*it).is_empty());
+        let asks = |w: &World| {
+            let mut with_redis = w.own_hosts().into_iter().filter(|it| !w.hosts[*it].witness);
+            with_redis.find(|it| !w.conflict_seen_by(*it).is_empty())
+        };
         for _ in 0..4 {
             let foreign: Vec<usize> =
                 self.own_hosts().into_iter().filter(|host| is_foreign(self, host)).collect();
