@@ -6,17 +6,13 @@
 
 use alloc::format;
 use alloc::vec::Vec;
-use core::cmp::Ordering;
 use core::mem;
 
-use crate::facts::Facts;
 use crate::frame::{
-    StepDown, SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest,
-    VoteRequestWithdrawal, VotedFor,
+    StepDown, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal, VotedFor,
 };
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::copy_summaries;
-use crate::rules::compat::RankingVersion;
 use crate::rules::{candidacy, compat, ranking, successor, surviving_master};
 use crate::{Election, Epoch, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings, Time};
 
@@ -179,7 +175,7 @@ impl Election {
         let version = compat::ranking_version_of(facts, request);
         if request
             .surviving_master
-            .is_some_and(|proposed| outranks_surviving_master(facts, &proposed, version))
+            .is_some_and(|proposed| surviving_master::is_outranked(facts, &proposed, version))
         {
             return Err(VoteRefusalReason::BetterCandidate(facts.settings.me));
         }
@@ -321,26 +317,6 @@ impl Election {
             self.facts.role.record_needed();
         }
     }
-}
-
-/// Whether the local copy is better than the copy of the proposed surviving master (rule 4.3).
-fn outranks_surviving_master(
-    facts: &Facts,
-    proposed: &SurvivingMaster,
-    version: RankingVersion,
-) -> bool {
-    let Some(own) = facts.local.complete_copy().filter(|_| facts.local.is_responsive()) else {
-        return false;
-    };
-    // A replica cannot be ahead of its master. A higher offset only means that the candidate
-    // probed the master earlier.
-    if own.info.replid == proposed.master.replid {
-        return false;
-    }
-    let (ranking, master) =
-        (ranking::order_in(facts, version), facts.copy_of_surviving_master(proposed));
-    let comparable = ranking.same_lineage(&own, &master) || !ablated!(facts, no_lineage_guard);
-    comparable && ranking.compare(&own, &master) == Ordering::Greater
 }
 
 #[cfg(test)]

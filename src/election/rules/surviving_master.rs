@@ -5,6 +5,7 @@
 
 use crate::facts::Facts;
 use crate::frame::SurvivingMaster;
+use crate::rules::compat::{self, RankingVersion};
 use crate::rules::{SyncReplicas, ranking};
 use crate::timers::MAX_PROBE_AGE;
 use crate::{
@@ -28,11 +29,36 @@ pub(crate) fn find(facts: &Facts, sync: &SyncReplicas) -> Option<SurvivingMaster
     let probed = facts.probed_infos(oldest_valid_probe(facts));
     let found =
         probed.filter_map(|(addr, info, best)| as_surviving_master(facts, sync, addr, &info, best));
+    // The local copy may have been read, or loaded, after the probe.
+    let found = found.filter(|it| !is_outranked(facts, it, compat::ranking_version(facts)));
     found.chain(local_surviving_master(facts, sync)).max_by(|a, b| {
         let copy = |surviving| facts.copy_of_surviving_master(surviving);
         let by_data = || ranking::order(facts).compare(&copy(a), &copy(b));
         a.epoch.cmp(&b.epoch).then_with(by_data).then(a.master.addr.cmp(&b.master.addr))
     })
+}
+
+/// Whether the local copy is better than the copy of the proposed surviving master (rule 4.3).
+/// Every node that takes part checks this, and one of them has all confirmed writes.
+pub(crate) fn is_outranked(
+    facts: &Facts,
+    proposed: &SurvivingMaster,
+    version: RankingVersion,
+) -> bool {
+    let Some(own) =
+        facts.local.responsive_copy().filter(|it| it.is_complete() || it.stored.is_some())
+    else {
+        return false;
+    };
+    // A replica cannot be ahead of its master. A higher offset only means that the candidate
+    // probed the master earlier.
+    if own.info.replid == proposed.master.replid {
+        return false;
+    }
+    let (ranking, master) =
+        (ranking::order_in(facts, version), facts.copy_of_surviving_master(proposed));
+    let comparable = ranking.same_lineage(&own, &master) || !ablated!(facts, no_lineage_guard);
+    comparable && ranking.compare(&own, &master).is_gt()
 }
 
 fn local_surviving_master(facts: &Facts, sync: &SyncReplicas) -> Option<SurvivingMaster> {

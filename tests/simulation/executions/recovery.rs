@@ -377,3 +377,24 @@ fn a_witness_reports_two_data_sets() {
         assert_eq!(first.code, Code::LineageConflict, "{first}");
     });
 }
+
+/// The former master hangs until the fence for it is lost. It is probed while the only volume with
+/// the later writes is still being loaded.
+#[test]
+fn a_former_master_does_not_survive_a_volume_with_later_writes() {
+    run_scenario(3, durable_volumes, |w| {
+        let [former, one, other] = start(w);
+        w.freeze_redis(former, 1_000 * SEC);
+        w.run_for(8 * SEC);
+        assert!(w.await_write(one, 5 * SEC), "there is no failover");
+        w.run_for(2 * SEC);
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        [one, other].into_iter().for_each(|host| w.crash_redis(host));
+        w.thaw_redis(former);
+        w.hosts[one].slow_load = Some(5 * SEC);
+        [former, one].into_iter().for_each(|host| w.start_node(host));
+        w.run_for(6 * SEC);
+        w.start_node(other);
+        assert_serves_without_loss(w, one, 20);
+    });
+}
