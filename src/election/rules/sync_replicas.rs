@@ -552,7 +552,13 @@ impl SyncReplicas {
         let (copy, membership) =
             (facts.local.responsive_copy().filter(can_store_epoch)?, &facts.membership);
         let is_unique = !quorum::is_name_taken(facts, &membership.name, facts.settings.me);
-        (is_unique && self.has_stored_epoch(facts, epoch)).then_some(Participant {
+        // Only a leader keeps trying its disk, and so notices when it works again.
+        let is_stuck = facts.role.is_leader()
+            && facts.is_volume_failing()
+            && facts.counts_until().is_some_and(|it| it <= facts.epochs.highest());
+        let can_store =
+            if epoch == Epoch(0) { !is_stuck } else { self.has_stored_epoch(facts, epoch) };
+        (is_unique && can_store).then_some(Participant {
             membership,
             is_valid: !quorum::abstains(facts),
             copy_counts: self.copy.counts() && copy.is_complete(),
