@@ -397,7 +397,7 @@ problems! {
     LineageConflict "lineage-conflict" Risk
         says "the volumes hold different data sets: {}"
         means "a volume is of another hive or of an earlier life of this one, or the hive began empty while its volumes were away. Until a person chooses, a running hive continues without that volume, and a stopped one does not start"
-        advice "in a pod with a Redis, run the command that keeps the right data. The other data is rescued, and then overwritten"
+        advice "in a pod with a Redis, run the command that keeps the right data. The other data is rescued if its volume has room, and then overwritten"
         see "operate/troubleshooting.md#the-volumes-hold-different-data-sets";
     RescueBlocks "rescue-blocks" Risk
         says "{} does not copy the master, because it cannot rescue its own data first: free space on its volume, or discard that data with `redis-hive start-without {}`"

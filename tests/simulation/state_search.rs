@@ -10,11 +10,12 @@ use crate::seeded_runs::{env_number, first_seed};
 type NamedSearch = (&'static str, fn(u64) -> Case);
 
 /// The values of `HIVE_SIM_PLAN`.
-const SEARCHES: [NamedSearch; 4] = [
+const SEARCHES: [NamedSearch; 5] = [
     ("combinations", Case::combination),
     ("available", |seed| Case::random(Mode::Available, seed)),
     ("durable", |seed| Case::random(Mode::Durable, seed)),
     ("persistent", |seed| Case::random(Mode::Persistent, seed)),
+    ("wrong-election", Case::with_wrong_election),
 ];
 
 fn search_by_name(name: &str) -> fn(u64) -> Case {
@@ -76,6 +77,13 @@ fn a_durable_hive_recovers() {
 #[ignore = "it finds faults that are not fixed yet"]
 fn a_persistent_hive_recovers() {
     assert_search_passes("persistent", 5_000);
+}
+
+/// The guard for the files must not rely on the election.
+#[test]
+#[ignore = "it finds faults that are not fixed yet"]
+fn a_wrong_election_erases_no_volume() {
+    assert_search_passes("wrong-election", 2_000);
 }
 
 #[test]

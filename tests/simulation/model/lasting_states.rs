@@ -147,6 +147,21 @@ impl Case {
         case
     }
 
+    /// A random case of the persistent mode, whose election has one or more planted faults.
+    pub fn with_wrong_election(seed: u64) -> Case {
+        let (rng, mut ablation) = (&mut Rng::new(seed ^ 0xfa17), Ablation::default());
+        let rules = [
+            &mut ablation.volume_any_members,
+            &mut ablation.empty_bootstraps_at_once,
+            &mut ablation.sync_any_epoch,
+            &mut ablation.ignore_data_in_rank,
+            &mut ablation.discard_unread,
+            &mut ablation.no_surviving_master,
+        ];
+        rules.into_iter().for_each(|is_off| *is_off = rng.chance(2, 3));
+        Case { ablation: Some(ablation), ..Case::random(Mode::Persistent, seed) }
+    }
+
     pub fn new(seed: u64, mode: Mode, state: HiveState) -> Case {
         let is_old = |member: &usize| state.members[*member].redis == RedisState::TooOld;
         Case {

@@ -61,7 +61,7 @@ pub(crate) struct Oracle {
     has_planted_fault: bool,
     /// The members that have lost their data, until they have it again by their own `status`.
     without_data: BTreeSet<usize>,
-    /// A person has started the hive from empty volumes, so others may hold another data set.
+    /// A Redis without a copy has become the master, so others may hold another data set.
     has_started_empty: bool,
     /// The writes that the hive need not serve any more.
     excused: BTreeSet<WriteId>,
@@ -134,6 +134,11 @@ impl Oracle {
                 self.without_data.insert(host);
             } else if self.without_data.contains(&host) && self.has_data_again(host) {
                 self.without_data.remove(&host);
+                if self.mode == Mode::Available && self.world.is_master(host) {
+                    self.has_started_empty = true;
+                    // The invariants would take keys from an RDB file for a copy of the old data set.
+                    self.world.invariants.disabled |= self.world.hosts[host].redis.has_loaded_file;
+                }
             }
         }
         if self.mode == Mode::Available {
@@ -149,13 +154,14 @@ impl Oracle {
         self.excused.extend(self.split_at.take().into_iter().flat_map(|first| first..next_write));
         for master in self.data_members().into_iter().filter(|host| world.is_master(*host)) {
             for other in self.data_members() {
-                let (ours, Some(theirs)) = (world.data(master), self.memory(other)) else {
-                    continue;
-                };
+                let (ours, theirs) =
+                    (world.data(master), self.memory(other).unwrap_or(world.data(other)));
                 let is_apart = world.is_master(other)
                     || !(self.is_sound(master) && self.is_sound(other))
                     || !world.net.is_stable(world.now, master, other, DETECTION);
-                if is_apart && !world.history.is_prefix(theirs, ours) {
+                let is_other_data = !world.history.is_prefix(theirs, ours)
+                    || (self.has_started_empty && !theirs.is_empty() && other != master);
+                if is_apart && is_other_data && world.hosts[other].redis.alive {
                     let only_one_side = [
                         self.writes_only_in(&[ours], &[theirs]),
                         self.writes_only_in(&[theirs], &[ours]),
@@ -196,6 +202,9 @@ impl Oracle {
             self.world.write_files(host);
             let volume = &self.world.hosts[host].volume;
             let rescued = volume.rescued.iter().rev().take(RESCUED_COPIES);
+            // Redis asks its master's address for a full sync by itself. Without its sidecar, only a
+            // right election protects it.
+            copies.extend(volume.unguarded.iter().filter(|_| self.has_planted_fault));
             copies.extend(rescued.chain(&volume.kept).chain([&volume.files]));
         }
         copies
@@ -302,6 +311,19 @@ impl Oracle {
         groups.filter(is_sufficient).max_by_key(Vec::len)
     }
 
+    /// "The master's disk fails while its node is cut off from a member": it "keeps its role, and writes
+    /// wait" (`docs/operate/volumes.md`).
+    fn may_wait_for_person(&self) -> bool {
+        self.data_members().into_iter().any(|host| {
+            let volume = &self.world.hosts[host].volume;
+            let is_cut_off = self.data_members().into_iter().any(|it| !self.is_linked(host, it));
+            self.world.is_master(host)
+                && self.world.is_awake(host)
+                && (volume.is_full || volume.is_unused)
+                && is_cut_off
+        })
+    }
+
     fn is_linked(&self, one: usize, other: usize) -> bool {
         one == other || self.world.net.can_reach_peer(one, other)
     }
@@ -312,7 +334,7 @@ impl Oracle {
         let with_data = present.clone().filter(|host| !self.without_data.contains(host)).count();
         let (present, replicas) = (present.count(), config.sync_replicas as usize);
         match self.mode {
-            _ if self.has_two_data_sets() => false,
+            _ if self.has_two_data_sets() || self.may_wait_for_person() => false,
             // "An empty Redis does not become master while another node might hold data."
             _ if with_data == 0 => group.len() == self.world.hosts.len(),
             // "The last node that is left still serves."
@@ -393,13 +415,11 @@ impl Oracle {
                 }
                 // A member has copied the data meanwhile.
                 (_, Some(_)) => Ok(()),
-                (_, None) => match self.follow_status(has_waited, rng)? {
-                    Some(codes) if has_waited => Err(format!("status names no step: {codes}")),
-                    codes => {
-                        is_patient = codes.is_some();
-                        Ok(())
-                    }
-                },
+                (_, None) => self.follow_status(has_waited, rng).and_then(|codes| {
+                    is_patient = codes.is_some();
+                    let codes = codes.filter(|_| has_waited);
+                    codes.map_or(Ok(()), |codes| Err(format!("status names no step: {codes}")))
+                }),
             };
             match result {
                 Err(_) if self.has_planted_fault => return Ok(()),
@@ -418,7 +438,7 @@ impl Oracle {
             self.upgrade(host);
         }
         self.run_until(self.budget() + DETECTION, World::copies_equal);
-        if self.has_two_data_sets() {
+        if self.has_two_data_sets() && !self.has_planted_fault {
             self.follow_status(true, rng)?;
         }
         let group = self.sufficient_group(|_| true);
@@ -598,13 +618,16 @@ impl Oracle {
             (AdminResult::Conflict, _) => return Ok(false),
             (result, answer) => return Err(format!("start-without fails: {result:?}, {answer}")),
         }
-        // "The other data is rescued, and then overwritten."
+        // "The other data is rescued if its volume has room, and then overwritten."
+        let is_full = discarded.iter().any(|host| self.world.hosts[*host].volume.is_full);
         let history = &self.world.history;
         let is_discarded = |write: &WriteId| {
             data.iter()
                 .any(|it| history.lineage(*it) == history.lineage(history.dataset_after(*write)))
         };
-        self.excused.extend((0..history.next_write()).filter(is_discarded));
+        let writes: Vec<WriteId> = (0..history.next_write()).filter(is_discarded).collect();
+        self.erased.extend(writes.iter().filter(|_| is_full));
+        self.excused.extend(writes);
         self.without_data.extend(discarded);
         Ok(true)
     }

@@ -82,6 +82,8 @@ pub struct SimRedis {
     pub version: Version,
     pub(crate) rdb_format: u32,
     pub(crate) backlog_bytes: u64,
+    /// It has read keys from its own disk.
+    pub(crate) has_loaded_file: bool,
     /// What a sidecar has stored in this Redis, such as the term of its copy.
     pub metadata: Option<StoredMetadata>,
 }
@@ -176,6 +178,7 @@ impl SimRedis {
             version: Server::REDIS_7_0.version,
             rdb_format: Server::REDIS_7_0.rdb_format,
             backlog_bytes: BACKLOG_BYTES,
+            has_loaded_file: false,
             metadata: None,
         }
     }
@@ -371,7 +374,7 @@ impl SimRedis {
 
     /// Ends the load of a file from its own disk, which brings keys, but no backlog.
     fn finish_disk_load(&mut self, data: Dataset) {
-        (self.data, self.link) = (data, ReplicaLink::Down);
+        (self.data, self.link, self.has_loaded_file) = (data, ReplicaLink::Down, true);
     }
 
     /// Applies the replication stream up to this offset.
@@ -571,6 +574,10 @@ impl World {
 
     pub fn start_load(&mut self, host: usize, sync: FullSync, link_no: u32) {
         self.check_flush(host, sync);
+        if !self.is_awake(host) {
+            let machine = &mut self.hosts[host];
+            machine.volume.unguarded.extend([machine.volume.files, machine.redis.data]);
+        }
         if self.hosts[host].redis.rdb_format < self.hosts[sync.from.0].redis.rdb_format {
             // Redis reads the header only after the flush.
             self.switch_files_off(host);

@@ -31,6 +31,8 @@ pub struct SimVolume {
     pub rescued: Vec<Dataset>,
     /// Those of them that only a person deletes.
     pub kept: Vec<Dataset>,
+    /// The files that a full sync has replaced while no sidecar could act.
+    pub(crate) unguarded: Vec<Dataset>,
     /// The data that Redis had when a routine rescue could not save it.
     unsaved: Vec<Dataset>,
     /// A fault: there is no room for a rescue.
@@ -59,6 +61,7 @@ impl Default for SimVolume {
             rewritten_at: None,
             rescued: Vec::new(),
             kept: Vec::new(),
+            unguarded: Vec::new(),
             unsaved: Vec::new(),
             rescue_fails: false,
             delay: 8 * MS,
