@@ -3,8 +3,8 @@
 use crate::facts::Facts;
 use crate::rules::{RecordFate, ranking, volume};
 use crate::{
-    Action, Election, RedisAddr, RedisOrder, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
-    VolumeOrder,
+    Action, Election, Master, RedisAddr, RedisOrder, RunId, StoredCopy, StoredMetadata, Target,
+    Term, Time, VolumeOrder,
 };
 
 impl Election {
@@ -95,6 +95,18 @@ impl Election {
             return;
         }
         self.rescue.refresh_related_runs(&self.facts);
+        // A loading Redis cannot be detached, and then copies whatever runs at its master's address.
+        let local = &self.facts.local;
+        let is_unapproved = |it: &Master| {
+            local.is_replica_of(it.addr)
+                && local.replaceable_by().is_some_and(|run| run != it.run_id)
+        };
+        if let Some(master) = self.facts.master().filter(is_unapproved)
+            && local.info().is_some_and(|info| info.loading || info.syncing)
+            && let Some(rescue) = self.rescue.required_rescue(&self.facts, Some(&master))
+        {
+            return self.send_volume_order(rescue);
+        }
         let may_exit = self.shutdown.may_exit();
         if let Some(record) =
             self.recorder.due_record(&self.facts, &self.sync, &self.pause, may_exit)

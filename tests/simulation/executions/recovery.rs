@@ -398,3 +398,34 @@ fn a_former_master_does_not_survive_a_volume_with_later_writes() {
         assert_serves_without_loss(w, one, 20);
     });
 }
+
+/// A loading Redis cannot be detached, and asks the address of its master for the next full sync by
+/// itself. A planted fault has promoted an empty Redis there.
+#[test]
+fn files_are_rescued_before_a_full_sync_that_no_order_has_begun() {
+    let configure = |config: &mut SimConfig| {
+        durable_volumes(config);
+        (config.ablation.empty_bootstraps_at_once, config.ablation.sync_any_epoch) = (true, true);
+        (config.ablation.ignore_data_in_rank, config.ablation.volume_any_members) = (true, true);
+    };
+    run_scenario(3, configure, |w| {
+        let [master, loading, other] = start(w);
+        w.invariants.disabled = true;
+        w.stop_writers();
+        w.expect(SEC, "all have the data", World::copies_equal);
+        let data = w.data(master);
+        w.hosts[loading].slow_load = Some(10 * SEC);
+        w.force_full_sync(loading);
+        w.expect(SEC, "it loads", |w| w.hosts[loading].redis.is_loading());
+        for host in [master, other] {
+            w.crash_redis(host);
+            w.lose_volume(host);
+        }
+        w.isolate(loading, Ports::Both);
+        w.start_redis(master);
+        w.expect(5 * SEC, "the empty Redis is promoted", |w| w.is_master(master));
+        w.heal_network();
+        w.run_for(25 * SEC);
+        assert_eq!(w.hosts[loading].volume.kept, [data]);
+    });
+}

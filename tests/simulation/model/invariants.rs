@@ -52,7 +52,7 @@ pub struct Invariants {
     pub violations: Vec<String>,
     /// Set when a Redis without a running sidecar has copied a foreign Redis. No node could prevent
     /// that, and nothing can be demanded of the run afterwards.
-    pub(crate) disabled: bool,
+    pub disabled: bool,
     /// How many full syncs have begun.
     pub full_syncs: u64,
     /// How often each host has probed each Redis address.
