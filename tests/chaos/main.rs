@@ -6,7 +6,8 @@
 //!
 //! - `HIVE_PAIRS=all`: runs only the table. `HIVE_PAIRS=durable,restore` selects the rows with
 //!   these values, and five values run any combination.
-//! - `HIVE_OUTAGES=200`: runs only this many total outages of hives with volumes.
+//! - `HIVE_OUTAGES=200`: runs only this many outages of hives with volumes. In half of them all
+//!   nodes end, and in the others each Redis and each sidecar fails by itself during an upgrade.
 //! - `HIVE_CHAOS_MINUTES=60`: adds the steps for long runs, and random operations and faults until
 //!   the time is over.
 //! - `HIVE_CHAOS_SEED=N`: the seed of the run; each random round adds its number.
@@ -32,6 +33,7 @@ mod quorum;
 mod random_faults;
 mod runner;
 mod self_checks;
+mod separate_faults;
 mod status_audit;
 mod step;
 mod summary;

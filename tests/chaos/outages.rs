@@ -28,7 +28,7 @@ use crate::status_audit::StatusAudit;
 use crate::step::{ChaosRun, SLOW_RECOVERY_TIMEOUT, StepResult};
 use crate::summary::OutageCounters;
 use crate::volumes::{Origin, Start, WrongVolume, await_all, await_writes, is_master, run_command};
-use crate::{pairs, volumes};
+use crate::{pairs, separate_faults, volumes};
 
 /// What docs/operate/volumes.md promises for `appendfsync everysec` and for a lost volume.
 const PROMISED_LOSS: Duration = Duration::from_secs(2);
@@ -101,11 +101,16 @@ enum Plan {
     Random { member_stays_away: bool },
 }
 
-/// The jobs for this many random outages.
+/// The jobs for this many random outages. Every second hive has [`separate_faults`].
 pub fn jobs(outages: u64) -> Vec<Job> {
     let job = |index: u64| -> Job {
         let count = OUTAGES_PER_HIVE.min(outages - index * OUTAGES_PER_HIVE) as usize;
-        let hive = HIVES[index as usize % HIVES.len()];
+        if index % 2 == 1 {
+            return Box::new(move |runner| {
+                separate_faults::run(runner, runner.seed + index, count as u64)
+            });
+        }
+        let hive = HIVES[(index / 2) as usize % HIVES.len()];
         Box::new(move |runner| {
             let (seed, with_operation) = (runner.seed + index, hive.0.has_volumes());
             // Half of the hives have an operation, so a member stays away in five of ten outages.
@@ -131,6 +136,7 @@ pub fn run_sample(runner: &mut Runner) {
     run_hive(runner, HIVES[0], runner.seed, &outages);
     let outage = Plan::Fixed((State::MasterIsDown, End::PowerCut, Volume::Returns));
     run_hive(runner, HIVES[1], runner.seed, &[outage]);
+    separate_faults::run(runner, runner.seed, 1);
 }
 
 /// Runs the outages on one hive. After a failure, the next outage gets a new hive. Returns false if
@@ -175,10 +181,7 @@ fn run_hive(
         };
         let (started_at, mut counters) = (Instant::now(), OutageCounters::default());
         let result = run_outage(&mut chaos, appendfsync == "always", outage, &mut counters);
-        chaos.notes.drain(..).for_each(|note| println!("       {note}"));
         let description = format!("{flags}, {appendfsync}, {outage:?}");
-        let (mark, seconds) = (if result.is_ok() { "ok  " } else { "FAIL" }, started_at.elapsed());
-        println!("{mark} {description:80} {seconds:5.1?}: {}", counters.describe());
         let kind = match (end, volume) {
             (End::PowerCut, Volume::Returns) => "power cut",
             (End::Kill, Volume::Returns) => "all processes killed",
@@ -188,17 +191,29 @@ fn run_hive(
             (_, Volume::IsMissing | Volume::IsMissingTwice) => "a member stays away",
         };
         let row = format!("{flags}, appendfsync {appendfsync}, {kind}");
-        *runner.summary.outages.entry(row).or_default() += counters;
-        runner.record_result(&format!("{name}: {description}"), result.is_ok());
-        match result {
-            Ok(()) => hive = Some(chaos),
-            Err(reason) => {
-                println!("       {reason}");
-                chaos.hive.dump_status("status.log");
-            }
-        }
+        let (names, outcome) = ([&*name, &description, &row], (result, counters, started_at));
+        hive = record_outage(runner, &mut chaos, names, outcome).then_some(chaos);
     }
     true
+}
+
+/// Prints the result of an outage, and adds it to this row of the summary. Returns whether it passed.
+pub fn record_outage(
+    runner: &mut Runner,
+    chaos: &mut ChaosRun,
+    [hive, description, row]: [&str; 3],
+    (result, counters, started_at): (StepResult, OutageCounters, Instant),
+) -> bool {
+    chaos.notes.drain(..).for_each(|note| println!("       {note}"));
+    let (mark, seconds) = (if result.is_ok() { "ok  " } else { "FAIL" }, started_at.elapsed());
+    println!("{mark} {description:80} {seconds:5.1?}: {}", counters.describe());
+    *runner.summary.outages.entry(row.to_owned()).or_default() += counters;
+    runner.record_result(&format!("{hive}: {description}"), result.is_ok());
+    if let Err(reason) = &result {
+        println!("       {reason}");
+        chaos.hive.dump_status("status.log");
+    }
+    result.is_ok()
 }
 
 /// Every outage must keep the keys of the digest. With `everysec`, a power cut right after the start
@@ -292,7 +307,20 @@ fn run_outage(
             volumes::check_writes_are_kept(chaos, loss.writes)?;
         }
     }
-    for host in hosts {
+    check_copies_and_history(chaos, ended_at, audit)?;
+    if restores_snapshot {
+        Scenario::run(chaos, None, |it| wait_for_all_volumes(it, false))?;
+    }
+    Ok(())
+}
+
+/// Checks that every copy has the first keys, and that nothing has broken a promise since that time.
+pub fn check_copies_and_history(
+    chaos: &mut ChaosRun,
+    since: u64,
+    audit: StatusAudit,
+) -> StepResult {
+    for host in chaos.hive.hosts() {
         wait::try_within(&format!("the copy of {host} is whole"), RETURN_TIMEOUT, || {
             let digest = chaos.hive.redis(host).and_then(|mut copy| Digest::read(&mut copy));
             digest.map_err(|error| error.to_string())?.compare(&chaos.digest)
@@ -300,20 +328,14 @@ fn run_outage(
     }
     let history = &chaos.load.history;
     let violations = [
-        history.overlapping_masters(ended_at, chaos.mode.is_durable()),
+        history.overlapping_masters(since, chaos.mode.is_durable()),
         history.take_observations().wrong_replies,
         chaos.hive.monitor.take_violations(),
         chaos.hive.panics(),
         std::mem::take(&mut chaos.broken),
         audit.finish(),
     ];
-    if let Some(violation) = violations.concat().into_iter().next() {
-        return Err(violation.into());
-    }
-    if restores_snapshot {
-        Scenario::run(chaos, None, |it| wait_for_all_volumes(it, false))?;
-    }
-    Ok(())
+    violations.concat().into_iter().next().map_or(Ok(()), |violation| Err(violation.into()))
 }
 
 /// The master's volume matters most.
@@ -453,14 +475,14 @@ fn start_in_turn(chaos: &mut ChaosRun, hosts: &[u8]) -> StepResult {
 }
 
 /// The acknowledged writes that the master lacks.
-struct Loss {
-    writes: Vec<(u8, AckedWrite)>,
+pub struct Loss {
+    pub writes: Vec<(u8, AckedWrite)>,
     /// How long before the fault the oldest of them was acknowledged.
     window_ms: u64,
 }
 
 impl Loss {
-    fn check(&self, limit: Duration, cause: &str) -> StepResult {
+    pub fn check(&self, limit: Duration, cause: &str) -> StepResult {
         let (lost, window_ms) = (self.writes.len(), self.window_ms);
         if lost > 0 && Duration::from_millis(window_ms) >= limit {
             let text = format!("LOST WRITES: {cause} lost {lost}, of the last {window_ms} ms");
@@ -471,7 +493,7 @@ impl Loss {
 }
 
 /// Later calls do not count the same writes again.
-fn find_loss(chaos: &ChaosRun, master: u8, fault_at: u64) -> StepResult<Loss> {
+pub fn find_loss(chaos: &ChaosRun, master: u8, fault_at: u64) -> StepResult<Loss> {
     let (history, until) = (&chaos.load.history, now_us());
     let writes = history.missing_writes(&mut chaos.hive.redis(master)?, until, true)?;
     history.mark_checked(until, &writes);

@@ -76,11 +76,14 @@ impl Digest {
 
     /// Fails with the names of the parts that differ.
     pub fn compare(&self, expected: &Digest) -> Result<(), String> {
-        if self == expected {
+        // After an upgrade, a server may know more commands than the one that wrote the data.
+        let is_new = |name: &str, value: &Value| READS.contains(&name) && *value == Value::Nil;
+        let parts = expected.0.iter().filter(|(name, value)| !is_new(name, value));
+        let differing = parts.filter(|(name, value)| self.0.get(*name) != Some(value));
+        let names: Vec<&String> = differing.map(|(name, _)| name).collect();
+        if names.is_empty() && self.0.len() == expected.0.len() {
             return Ok(());
         }
-        let differing = expected.0.iter().filter(|(name, value)| self.0.get(*name) != Some(value));
-        let names: Vec<&String> = differing.map(|(name, _)| name).collect();
         Err(format!(
             "{} of {} parts of the digest differ: {names:?}",
             names.len(),

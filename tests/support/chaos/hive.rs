@@ -252,6 +252,13 @@ impl ChaosHive {
         self.dir.join(format!("node-{host}/redis"))
     }
 
+    /// Gives a pod with a volume this server from the next start of its Redis on.
+    pub fn set_server(&mut self, host: u8, server: &Path) -> io::Result<()> {
+        let link = self.pod_mut(host)?.dir.join("redis-server");
+        let _ = std::fs::remove_file(&link);
+        std::os::unix::fs::symlink(std::fs::canonicalize(server)?, link)
+    }
+
     /// Starts a pod's Redis with the data on its volume, as a container does.
     fn start_redis_on_volume(&mut self, host: u8, appendfsync: &str) -> io::Result<()> {
         let (dir, data) = (self.pod_mut(host)?.dir.clone(), self.data_dir(host));
@@ -263,8 +270,7 @@ impl ChaosHive {
             format!(" {}", conf.join(" ")).replace(" --", "\n"),
         )?;
         if !dir.join("redis-server").exists() {
-            let server = std::fs::canonicalize(&self.settings.server)?;
-            std::os::unix::fs::symlink(server, dir.join("redis-server"))?;
+            self.set_server(host, &self.settings.server.clone())?;
         }
         let script = repo_root().join("deploy/kubernetes/base/config/start-redis.sh");
         let args = [
