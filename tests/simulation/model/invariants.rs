@@ -476,8 +476,8 @@ impl World {
         }
         let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
         // A route to the promoted Redis itself loses no writes. A node can still have such a route
-        // after the switchover of an acting leader was undone.
-        let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id);
+        // after the switchover of an acting leader was undone. Nor does a route to a Redis that has ended.
+        let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id && self.host_of_run(*run_id).is_some_and(|it| self.hosts[it].redis.alive));
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
         if consulted && open && !planned {
             self.record_violation("INV-31", host, || {
@@ -639,7 +639,9 @@ impl World {
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
             let tentative =
                 unreplicated && self.history.lineage(other_data) < self.history.lineage(own_data);
-            if data_size(other_data) < data_size(own_data) && !discardable && !tentative {
+            // Without its sidecar, a Redis copies whatever runs at the address of its master.
+            let may_lose = discardable || tentative || !self.is_awake(host);
+            if data_size(other_data) < data_size(own_data) && !may_lose {
                 self.record_violation("INV-26", host, || {
                     format!("{lost} writes wiped by {host_name}")
                 });

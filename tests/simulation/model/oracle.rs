@@ -147,7 +147,7 @@ impl Oracle {
     }
 
     /// "Both sides accept writes. When it heals, the writes of one side are discarded." A copy that
-    /// hangs, or has no sidecar, is on another side than the master too.
+    /// hangs, loads, or has no sidecar, is on another side than the master too.
     fn excuse_split(&mut self) {
         let world = &self.world;
         let next_write = world.history.next_write();
@@ -157,6 +157,7 @@ impl Oracle {
                 let (ours, theirs) =
                     (world.data(master), self.memory(other).unwrap_or(world.data(other)));
                 let is_apart = world.is_master(other)
+                    || world.hosts[other].redis.is_loading()
                     || !(self.is_sound(master) && self.is_sound(other))
                     || !world.net.is_stable(world.now, master, other, DETECTION);
                 let is_other_data = !world.history.is_prefix(theirs, ours)
@@ -290,12 +291,11 @@ impl Oracle {
 impl Oracle {
     fn is_sound(&self, host: usize) -> bool {
         let (world, machine) = (&self.world, &self.world.hosts[host]);
-        let (redis, volume) = (&machine.redis, &machine.volume);
+        let redis = &machine.redis;
         let mut servers = world.hosts.iter().map(|it| &it.redis).filter(|it| it.alive);
         let is_too_old = servers.any(|other| other.rdb_format > redis.rdb_format);
         let has_fault = !redis.alive || redis.frozen || is_too_old || world.has_flushed(host);
-        world.is_awake(host)
-            && (machine.witness || !(has_fault || volume.is_full || volume.is_unused))
+        world.is_awake(host) && (machine.witness || !(has_fault || self.has_disk_fault(host)))
     }
 
     /// The largest group of sound members that reach each other and are enough for their mode.
@@ -311,17 +311,27 @@ impl Oracle {
         groups.filter(is_sufficient).max_by_key(Vec::len)
     }
 
-    /// "The master's disk fails while its node is cut off from a member": it "keeps its role, and writes
-    /// wait" (`docs/operate/volumes.md`).
+    /// The two states in which writes wait until a cut link is repaired (`docs/operate/volumes.md`):
+    /// "the master's disk fails while its node is cut off from a member", or "a former master returns
+    /// with writes that no other copy has, while the other members are cut off from each other".
     fn may_wait_for_person(&self) -> bool {
-        self.data_members().into_iter().any(|host| {
-            let volume = &self.world.hosts[host].volume;
-            let is_cut_off = self.data_members().into_iter().any(|it| !self.is_linked(host, it));
-            self.world.is_master(host)
-                && self.world.is_awake(host)
-                && (volume.is_full || volume.is_unused)
-                && is_cut_off
+        let (world, members) = (&self.world, self.data_members());
+        let is_cut_off = |host: &usize| members.iter().any(|other| !self.is_linked(*host, *other));
+        members.iter().filter(|host| world.is_awake(**host)).any(|host| {
+            let (redis, others) =
+                (&world.hosts[*host].redis, || members.iter().filter(|it| *it != host));
+            let has_own_writes = self.mode == Mode::Persistent
+                && redis.has_loaded_file
+                && !redis.is_complete()
+                && others().all(|it| !world.history.is_prefix(redis.data, world.data(*it)));
+            (world.is_master(*host) && self.has_disk_fault(*host) && is_cut_off(host))
+                || (has_own_writes && !is_cut_off(host) && others().any(is_cut_off))
         })
+    }
+
+    fn has_disk_fault(&self, host: usize) -> bool {
+        let volume = &self.world.hosts[host].volume;
+        volume.is_full || volume.is_unused
     }
 
     fn is_linked(&self, one: usize, other: usize) -> bool {
@@ -572,18 +582,17 @@ impl Oracle {
         let kept = best.map(|host| self.world.hosts[host].volume.files);
         self.apply_fault(|world| missing.iter().for_each(|host| world.crash_node(*host)));
         self.run_until(DETECTION, |_| false);
+        let asked_at = self.world.now;
         let (result, answer) = self.run_start_without(pod, missing);
-        if result == AdminResult::Conflict && answer.starts_with("the hive has started") {
-            // The disks have proved enough once they were loaded.
-            return Ok(true);
-        }
-        let Some(master) = self.data_members().into_iter().find(|it| self.world.is_master(*it))
-        else {
-            return Err(format!("start-without fails: {result:?}, {answer}"));
+        let has_disk_fault = staying.iter().any(|host| self.has_disk_fault(*host));
+        let master = self.data_members().into_iter().find(|it| self.world.is_master(*it));
+        let master = match (result, master) {
+            (AdminResult::Done, Some(master)) => master,
+            // The disks were loaded meanwhile, or `status` has named a disk too. Look at it again.
+            (AdminResult::Conflict, _) if self.world.now >= asked_at + SEC => return Ok(true),
+            (AdminResult::Failed, _) if has_disk_fault => return Ok(true),
+            _ => return Err(format!("start-without fails: {result:?}, {answer}")),
         };
-        if result != AdminResult::Done {
-            return Err(format!("start-without fails: {result:?}, {answer}"));
-        }
         let (history, lost) = (&self.world.history, self.unexcused_loss(master));
         let is_promised = |write: &&WriteId| match kept {
             Some(kept) => history.is_prefix(history.dataset_after(**write), kept),
@@ -593,8 +602,8 @@ impl Oracle {
             return Err(format!("start-without loses more than status said: {count}, {warning}"));
         }
         self.excused.extend(lost);
-        // The hive has continued without their data.
-        self.without_data.extend(missing);
+        // The hive has continued without their data, and the other copies count only in its new epoch.
+        self.without_data.extend(self.data_members());
         self.has_started_empty |= kept.is_none();
         Ok(true)
     }
