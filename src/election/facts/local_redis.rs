@@ -127,7 +127,7 @@ impl Facts {
             self.local.record_master_offset(offset, at);
         }
         if let Some(master) = self.master().filter(|it| self.local.is_replica_of(it.addr)) {
-            if self.local.info().is_some_and(|info| info.link_up) {
+            if self.is_linked_to(&master) {
                 self.local.replaceable_by = Some(master.run_id);
             }
             // The sidecar restarted during the full sync, and forgot what the master had when it
@@ -139,6 +139,13 @@ impl Facts {
         if self.all_copies().any(|copy| copy.has_data()) {
             self.copy_seen_at = now;
         }
+    }
+
+    /// Whether the link of the local Redis is up, and carries the stream of this master. Redis may report
+    /// the link to an earlier process at that address as up for a minute.
+    pub(crate) fn is_linked_to(&self, master: &Master) -> bool {
+        let streams = [Some(master.replid), self.watched_info_of(master).map(|info| info.replid)];
+        self.local.info().is_some_and(|info| info.link_up && streams.contains(&Some(info.replid)))
     }
 
     /// Whether `--restore-from` is set, and the driver has not yet reported that there is no

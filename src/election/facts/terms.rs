@@ -111,7 +111,7 @@ impl Facts {
         let Some(info) = self.local.info() else { return };
         if let Some(leadership) = self.leadership()
             && self.local.is_replica_of(leadership.master.addr)
-            && info.link_up
+            && self.is_linked_to(&leadership.master)
             && copy_state(&info) == CopyState::Complete
         {
             return self.local.set_lineage(leadership.master.lineage);

@@ -188,7 +188,8 @@ impl Election {
         let facts = &self.facts;
         let link = match master {
             Some(master) if facts.local.is_replica_of(master.addr) => {
-                let ranked = info.link_up || facts.local.replaceable_by() == Some(master.run_id);
+                let ranked = facts.is_linked_to(&master)
+                    || facts.local.replaceable_by() == Some(master.run_id);
                 if ranked { Link::Master } else { Link::MasterAddress }
             }
             _ if info.is_detached() => Link::Detached,

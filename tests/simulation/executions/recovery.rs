@@ -429,3 +429,40 @@ fn files_are_rescued_before_a_full_sync_that_no_order_has_begun() {
         assert_eq!(w.hosts[loading].volume.kept, [data]);
     });
 }
+
+/// Redis has not noticed yet that its link is dead, and a planted fault has promoted an empty Redis at
+/// the address of its master.
+#[test]
+fn a_link_to_an_earlier_master_approves_no_full_sync() {
+    let configure = |config: &mut SimConfig| {
+        durable_volumes(config);
+        (config.ablation.empty_bootstraps_at_once, config.ablation.sync_any_epoch) = (true, true);
+        (config.ablation.volume_any_members, config.ablation.discard_unread) = (true, true);
+        config.ablation.ignore_data_in_rank = true;
+    };
+    run_scenario(3, configure, |w| {
+        let [master, absent, other] = start(w);
+        w.invariants.disabled = true;
+        w.stop_writers();
+        w.expect(SEC, "all have the data", World::copies_equal);
+        let data = w.data(master);
+        w.freeze_sidecar(absent, 1_000 * SEC);
+        w.isolate(absent, Ports::Both);
+        for host in [master, other] {
+            w.crash_redis(host);
+            w.lose_volume(host);
+        }
+        w.start_redis(master);
+        w.expect(5 * SEC, "the empty Redis is promoted", |w| w.is_master(master));
+        w.set_path(absent, master, Ports::Peer, PathState::Open);
+        w.set_path(master, absent, Ports::Peer, PathState::Open);
+        w.thaw_sidecar(absent);
+        w.expect(5 * SEC, "it follows", |w| w.routes_to(absent, master));
+        w.heal_network();
+        w.run_for(5 * SEC);
+        assert!(
+            w.data(absent) == data || w.hosts[absent].volume.kept == [data],
+            "the files are erased"
+        );
+    });
+}
