@@ -30,9 +30,11 @@ fn replay_command(name: &str, seed: u64) -> String {
     )
 }
 
-/// Runs `HIVE_SIM_STATES` seeds, or else `all`, and reports each kind of violation.
+/// Runs `HIVE_SIM_STATES` seeds, and reports each kind of violation. The whole search has `all`.
 fn assert_search_passes(name: &str, all: u64) {
-    let (first, seeds) = (first_seed(), env_number("HIVE_SIM_STATES").unwrap_or(all));
+    let is_whole = std::env::var("HIVE_SIM_STATES").is_ok_and(|states| states == "all");
+    let seeds = if is_whole { all } else { env_number("HIVE_SIM_STATES").unwrap_or(40) };
+    let first = first_seed();
     let outcomes = search(first, seeds, search_by_name(name));
     let mut steps: BTreeMap<&str, usize> = BTreeMap::new();
     let mut violations: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
@@ -56,32 +58,27 @@ fn assert_search_passes(name: &str, all: u64) {
 }
 
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn every_combination_of_redis_and_sidecar_recovers() {
     assert_search_passes("combinations", Case::COMBINATIONS);
 }
 
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn an_available_hive_recovers() {
     assert_search_passes("available", 5_000);
 }
 
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn a_durable_hive_recovers() {
     assert_search_passes("durable", 5_000);
 }
 
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn a_persistent_hive_recovers() {
     assert_search_passes("persistent", 5_000);
 }
 
 /// The guard for the files must not rely on the election.
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn a_wrong_election_erases_no_volume() {
     assert_search_passes("wrong-election", 2_000);
 }

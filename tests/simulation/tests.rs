@@ -1,11 +1,12 @@
-//! The tests of the election in the simulator (`model/`): seeded runs with random faults, the named
-//! executions of `docs/internals/election-rules.md`, and ablations, which show that the simulator
-//! notices a missing rule.
+//! The tests of the election in the simulator (`model/`): seeded runs with random faults, the search
+//! over lasting states, the named executions of `docs/internals/election-rules.md`, and ablations,
+//! which show that the simulator notices a missing rule.
 //!
 //! | variable | selects |
 //! |---|---|
 //! | `HIVE_SIM_SEEDS` | the number of seeded runs, which the plans share |
-//! | `HIVE_SIM_FIRST_SEED` | the seed with which each plan and `survey` begin; 0 unless it is set |
+//! | `HIVE_SIM_STATES` | the number of cases in each search over lasting states, or `all`; 40 unless it is set |
+//! | `HIVE_SIM_FIRST_SEED` | the seed with which each plan, each search and `survey` begin; 0 unless it is set |
 //! | `HIVE_SIM_TIMINGS` | the number of seeds for each execution; 12 unless it is set |
 //! | `HIVE_SIM_SEED` | the one seed for `replay` or for an execution |
 //! | `HIVE_SIM_PLAN` | the plan for `replay` and `survey`; see `seeded_runs.rs` |
