@@ -13,13 +13,13 @@ use crate::operations::switchover::Switchover;
 use crate::roles::new_epoch::EpochRenewal;
 use crate::roles::role_change::{OldMaster, RoleChange};
 use crate::roles::split_brain::RivalLeaders;
-use crate::rules::{MoveReason, Succession, master_move, successor};
+use crate::rules::{MoveReason, Succession, SyncReplicas, master_move, successor};
 use crate::timers::{
     CRASH_LOOP_WINDOW, LEASE_PAUSE_MS, SIDECAR_CHECK_INTERVAL, SIDECAR_DEAD_TIMEOUT,
 };
 use crate::{
-    Action, Cause, Election, Epoch, Master, NodeId, RedisAddr, RedisOrder, RedisRole, RunId, Time,
-    WallTime,
+    Action, Cause, DataCopy, Election, Epoch, Master, NodeId, RedisAddr, RedisOrder, RedisRole,
+    RunId, Time, WallTime,
 };
 
 /// A sidecar that died this often within [`CRASH_LOOP_WINDOW`] is in a crash loop, and the master
@@ -200,7 +200,8 @@ impl Election {
             self.actions.push(Action::CheckSidecar { addr, node });
         }
         let is_dead = check.dead_since.is_some_and(|at| facts.elapsed(at) >= SIDECAR_DEAD_TIMEOUT);
-        if (is_dead || is_unusable) && !self.is_auto_switchover_blocked() {
+        let must_wait = facts.heard(node).is_none() && awaits_full_sync(facts, &self.sync, since);
+        if (is_dead || is_unusable) && !must_wait && !self.is_auto_switchover_blocked() {
             // A later tick tries again after a refusal.
             let _ = self.switch_over(MoveReason::NoSidecar);
         }
@@ -233,6 +234,21 @@ impl Election {
             self.order_master(order);
         }
     }
+}
+
+/// Whether writes need a copy that receives a full sync, or is about to. After a change of the master
+/// it might need another one.
+fn awaits_full_sync(facts: &Facts, sync: &SyncReplicas, leader_since: Time) -> bool {
+    let peers =
+        facts.reachable().filter(|(_, _, it)| it.redis_responsive).filter_map(|(_, _, it)| it.copy);
+    let (in_sync, behind): (Vec<DataCopy>, Vec<DataCopy>) =
+        peers.chain(facts.local.responsive_copy()).partition(|copy| copy.in_sync);
+    let may_attach = facts.elapsed(leader_since) < SIDECAR_DEAD_TIMEOUT;
+    let is_copying =
+        |it: &DataCopy| may_attach || it.info.syncing || it.info.loading || it.info.link_up;
+    sync.copies_needed(facts) > 0
+        && in_sync.len() <= sync.copies_needed(facts) as usize
+        && behind.iter().any(is_copying)
 }
 
 fn is_crash_looping(facts: &Facts, node: NodeId) -> bool {

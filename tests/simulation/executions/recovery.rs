@@ -466,3 +466,20 @@ fn a_link_to_an_earlier_master_approves_no_full_sync() {
         );
     });
 }
+
+/// The backlog is too small for the writes that arrive while the replica loads.
+#[test]
+fn an_acting_leader_lets_the_only_other_copy_finish_its_full_sync() {
+    let configure = |config: &mut SimConfig| {
+        durable_volumes(config);
+        config.backlog_bytes = 2_000;
+    };
+    run_scenario(3, configure, |w| {
+        let [master, acting, slow] = start(w);
+        w.crash_redis(slow);
+        w.crash_sidecar(master);
+        w.hosts[slow].slow_load = Some(20 * SEC);
+        w.start_redis(slow);
+        assert_serves_without_loss(w, acting, 45);
+    });
+}
