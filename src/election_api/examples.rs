@@ -147,7 +147,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         route: Route::Forward { epoch, master: redis_addr(master), run_id: HexId([master; 20]) },
         copy: None,
         redis_responsive: false,
-        cut_links: Vec::new(),
+        cut_link: None,
         conflict: Vec::new(),
         unheard_addresses: Vec::new(),
         peers: vec![

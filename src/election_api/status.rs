@@ -32,8 +32,8 @@ pub struct ElectionStatus {
     /// Addresses that DNS or `--peer` lists and at which no node was ever heard, each with the time
     /// since it was listed.
     pub unheard_addresses: Vec<(NodeId, Duration)>,
-    /// The pairs of reachable peers of which at least one has not heard the other for a while.
-    pub cut_links: Vec<[NodeId; 2]>,
+    /// Two reachable peers of which at least one does not hear the other, if there are any.
+    pub cut_link: Option<[NodeId; 2]>,
     /// The data sets among which a person has to choose; empty if the hive can choose.
     pub conflict: Vec<DataSetHolders>,
     /// This node has received a stop signal.

@@ -74,8 +74,8 @@ impl HiveSettings {
         let mut problems: Vec<Problem> =
             obstacles.filter_map(|it| write_problem(it, view, is_standby)).collect();
         // A hive serves through many cuts, so a cut is reported only as a cause of an outage.
-        let cuts = view.cut_links.first().filter(|_| !problems.is_empty());
-        problems.extend(cuts.map(|[one, other]| {
+        let cut = view.cut_link.filter(|_| !problems.is_empty());
+        problems.extend(cut.map(|[one, other]| {
             Problem::new(Code::LinkCut, &[&one.ip, &other.ip]).with_nodes([one.ip, other.ip])
         }));
         problems.extend(requested_states(view));

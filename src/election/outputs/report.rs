@@ -217,7 +217,7 @@ impl Election {
             redis_responsive: facts.local.is_responsive(),
             peers: facts.peers.iter().filter_map(peer).collect(),
             unheard_addresses: unheard_addresses(facts),
-            cut_links: cut_links(facts),
+            cut_link: find_cut_link(facts),
             conflict: stored_copy::conflicting_data_sets(facts, &self.sync),
             stopping: facts.role.is_stopping(),
             wait_reason: self.event_log.wait_reason.clone(),
@@ -327,18 +327,16 @@ fn unheard_addresses(facts: &Facts) -> Vec<(NodeId, Duration)> {
 }
 
 /// A node that has just started gets `--peer-timeout` to meet the others.
-fn cut_links(facts: &Facts) -> Vec<[NodeId; 2]> {
+fn find_cut_link(facts: &Facts) -> Option<[NodeId; 2]> {
     let is_established =
         |peer: &KnownPeer| facts.elapsed(peer.first_heard_at) >= facts.settings.peer_timeout;
-    let peers = facts.reachable().filter(|(_, peer, it)| is_established(peer) && !it.stopping);
-    let peers: Vec<_> = peers.map(|(node, _, heartbeat)| (node, &heartbeat.heard_peers)).collect();
-    let mut links = BTreeSet::new();
-    for (by, heard) in &peers {
-        let unheard =
-            peers.iter().filter(|(node, _)| node != by && heard.iter().all(|it| it.node != *node));
-        links.extend(unheard.map(|(node, _)| [*by.min(node), *by.max(node)]));
-    }
-    links.into_iter().collect()
+    let peers = || facts.reachable().filter(|(_, peer, it)| is_established(peer) && !it.stopping);
+    let nodes: Vec<NodeId> = peers().map(|(node, ..)| node).collect();
+    peers().find_map(|(by, _, heartbeat)| {
+        let heard: BTreeSet<NodeId> = heartbeat.heard_peers.iter().map(|it| it.node).collect();
+        let unheard = nodes.iter().find(|node| **node != by && !heard.contains(node))?;
+        Some([by.min(*unheard), by.max(*unheard)])
+    })
 }
 
 impl EventLog {
