@@ -272,6 +272,7 @@ fn run_outage(
     };
     chaos.sleep_between(0, 1500);
     let (master, audit) = (await_all(chaos)?.master, StatusAudit::start(&chaos.hive));
+    let began_at = now_us();
     let master = enter_state(chaos, state, master)?;
 
     let ended_at = end_all(chaos, end)?;
@@ -299,7 +300,13 @@ fn run_outage(
     (counters.outages, counters.writes) = (1, written(chaos) - written_before);
     let loss = find_loss(chaos, agreed.master, ended_at)?;
     (counters.lost, counters.longest_loss_ms) = (loss.writes.len() as u64, loss.window_ms);
-    loss.check(if loses_nothing { Duration::ZERO } else { PROMISED_LOSS }, "the outage")?;
+    // A lost volume costs the replication lag too. While pods stop in turn, the replica that lags may
+    // be the only one.
+    let is_lag_lost = (state, end) == (State::ReplicaLags, End::Stop)
+        && !matches!(volume, Volume::Returns | Volume::IsSwapped);
+    let lag =
+        Duration::from_micros(if is_lag_lost { ended_at.saturating_sub(began_at) } else { 0 });
+    loss.check(if loses_nothing { Duration::ZERO } else { PROMISED_LOSS + lag }, "the outage")?;
     if missing.is_some() {
         let agreed = await_all(chaos)?;
         find_loss(chaos, agreed.master, now_us())?.check(Duration::ZERO, "the old disk")?;
