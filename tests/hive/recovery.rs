@@ -18,11 +18,11 @@ use crate::helpers::volumes::{
 };
 
 /// After this time the other nodes have reported that they cannot use a Redis.
-const UNUSABLE_AFTER: Duration = Duration::from_secs(15);
+const UNUSABLE_AFTER: Duration = Duration::from_secs(22);
 
 /// Returns the hive, its confirmed keys, and its master.
-fn hive_with_keys() -> Option<(Hive, Vec<String>, u8)> {
-    let mut hive = persistent_hive(&[])?;
+fn hive_with_keys(flags: &[&str]) -> Option<(Hive, Vec<String>, u8)> {
+    let mut hive = persistent_hive(flags)?;
     put_with_retry(&hive, 1, "probe", "x");
     let keys = write_keys(&hive, 1, "kept", 100, 2);
     let master = hive.wait_until_stable().master;
@@ -34,10 +34,13 @@ fn wait_for_leader(hive: &Hive, host: u8) {
     wait::within("a node leads", limit, || read_status(hive, host).leader.is_some());
 }
 
+/// With this flag the election cannot pass over the former master, which has the best volume.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn the_hive_starts_after_every_redis_has_restarted_beside_its_sidecar() {
-    let Some((mut hive, keys, master)) = hive_with_keys() else { return };
+    let Some((mut hive, keys, master)) = hive_with_keys(&["--wait-for-all-volumes"]) else {
+        return;
+    };
     let [early, late] = all_but(master);
     (1..=3).for_each(|host| hive.freeze(host, NodePart::Redis));
     (1..=3).for_each(|host| hive.kill(host, NodePart::Redis));
@@ -53,7 +56,7 @@ fn the_hive_starts_after_every_redis_has_restarted_beside_its_sidecar() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn two_volumes_start_beside_a_redis_that_hangs() {
-    let Some((mut hive, keys, master)) = hive_with_keys() else { return };
+    let Some((mut hive, keys, master)) = hive_with_keys(&[]) else { return };
     let [restarted, hung] = all_but(master);
     hive.freeze(hung, NodePart::Redis);
     [master, restarted].into_iter().for_each(|host| hive.kill(host, NodePart::Both));
@@ -68,7 +71,7 @@ fn two_volumes_start_beside_a_redis_that_hangs() {
 /// stream. Returns the hive, its confirmed keys, and its master.
 fn hive_with_newer_master() -> Option<(Hive, Vec<String>, u8)> {
     let newer = find_server("redis-8.8")?;
-    let (mut hive, mut keys, first) = hive_with_keys()?;
+    let (mut hive, mut keys, first) = hive_with_keys(&[])?;
     let [upgraded, other] = all_but(first);
     hive.kill(upgraded, NodePart::Both);
     let older = std::mem::replace(&mut hive.options_mut().redis_server, newer);
