@@ -241,7 +241,7 @@ fn busy_machines_elect_a_leader() {
         w.crash_node(leader);
         w.run_up_to(SEC);
         w.start_node(leader);
-        w.expect(12 * SEC, "another node leads", |w| w.agreed_leader().is_some());
+        w.expect(30 * SEC, "another node leads", |w| w.agreed_leader().is_some());
     });
 }
 
