@@ -622,7 +622,7 @@ problems! {
         because DiskFull DiskElsewhere;
     CopyFormat "copy-format" Risk
         says "{} cannot load a copy of {}: it receives no data"
-        means "the replica is older than its master, or is a different product, and does not know the format. It keeps the data that it has, because no full sync begins that is known to fail"
+        means "the replica is older than its master, or is a different product, and does not know the format. Its sidecar prevents a full sync that is known to fail, so that the replica keeps the data that it has"
         advice "run the version of the master, or a newer one, on every node"
         see "operate/upgrade.md";
     CopySkips "copy-skips" Risk
