@@ -174,8 +174,13 @@ impl MixedHive {
 
     fn bring_about(&mut self, states: &[[State; 2]], master: u8) -> StepResult {
         let hosts = [vec![master], self.chaos.others(master)].concat();
-        let mut parts = Vec::new();
+        let (mut parts, mut may_flush) = (Vec::new(), Vec::new());
         for (host, states) in hosts.into_iter().zip(states) {
+            // Redis asks for a full sync by itself. Its sidecar cannot prevent one that will fail
+            // while it does not run, or while Redis hangs (`docs/operate/upgrade.md`).
+            if self.is_too_old(host) && (states[0] == State::Frozen || states[1] != State::Runs) {
+                may_flush.push(host);
+            }
             for (part, state) in [NodePart::Redis, NodePart::Sidecar].into_iter().zip(states) {
                 // The last step comes first.
                 let steps = match state {
@@ -188,6 +193,7 @@ impl MixedHive {
                 parts.push((host, part, steps));
             }
         }
+        self.chaos.hive.monitor.allow_flush(may_flush);
         self.emptied = None;
         while !parts.is_empty() {
             let index = self.chaos.rng.next_u64() as usize % parts.len();
@@ -216,10 +222,14 @@ impl MixedHive {
         }
     }
 
+    fn is_too_old(&self, host: u8) -> bool {
+        !self.is_compatible && !self.upgraded.contains(&host)
+    }
+
     /// Two members with their data are enough, and so are all three.
     fn has_enough_members(&mut self) -> bool {
         let mut sound = self.chaos.hive.hosts();
-        sound.retain(|host| self.is_compatible || self.upgraded.contains(host));
+        sound.retain(|host| !self.is_too_old(*host));
         sound.retain(|host| self.chaos.hive.is_running(*host, NodePart::Both));
         sound.iter().filter(|host| Some(**host) != self.emptied).count() >= 2
     }

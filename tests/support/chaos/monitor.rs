@@ -61,6 +61,8 @@ struct MonitorState {
     violations: Vec<String>,
     /// False while a step destroys the data on purpose.
     canary_required: bool,
+    /// The nodes whose Redis may lose the [`CANARY_KEY`] from its memory nevertheless.
+    may_flush: Vec<u8>,
 }
 
 /// The threads of the checks, which end when the monitor is dropped.
@@ -130,6 +132,11 @@ impl Monitor {
     /// Sets whether the loss of the [`CANARY_KEY`] is a violation.
     pub fn require_canary(&self, required: bool) {
         lock(&self.state).canary_required = required;
+    }
+
+    /// Sets the nodes on which the loss of the [`CANARY_KEY`] is no violation.
+    pub fn allow_flush(&self, hosts: Vec<u8>) {
+        lock(&self.state).may_flush = hosts;
     }
 
     /// False while a step replaces or destroys the data on purpose.
@@ -250,7 +257,7 @@ fn record_probe(
         Some(true) => *canary_run = Some(run),
         Some(false) if same && field("loading") != "1" && field("async_loading") != "1" => {
             *canary_run = None;
-            if state.canary_required {
+            if state.canary_required && !state.may_flush.contains(&host) {
                 state.violations.push(format!(
                     "{} ms: the copy of {host} is gone while its Redis ran: \
                      role {}, master {}, keys {}",
