@@ -131,8 +131,8 @@ impl MixedHive {
     fn run_outage(&mut self, states: &[[State; 2]], counters: &mut OutageCounters) -> StepResult {
         let master = self.advance_upgrade()?;
         let (written, began_at) = (self.chaos.total_counters().writes, now_us());
-        // The check for two masters orders them by their first replies. Without this write, that of
-        // the present master could be one that has waited for its successor.
+        // The check for two masters orders them by their first replies. The present master must reply
+        // before the faults begin, because a later reply may be held until its successor has opened.
         wait_finally("a client writes", || self.chaos.load.history.has_write_sent_after(began_at))?;
         let audit = StatusAudit::start(&self.chaos.hive);
         self.bring_about(states, master)?;
