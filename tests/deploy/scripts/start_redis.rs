@@ -720,6 +720,43 @@ fn users_with_names_like_default_leave_its_password_in_force() {
     for_each_server(prepare, assert_sidecar_user);
 }
 
+/// With one password, a hive starts even if it has taken the rights from that user.
+#[test]
+fn the_username_default_names_the_default_user_with_all_its_rights() {
+    let Some(server) = find_server("valkey-9.1") else { return };
+    for mode in MODES {
+        for passwords in [PASSWORD.to_owned(), format!("{NEXT_PASSWORD}\n{PASSWORD}")] {
+            let mut container = FakeContainer::new(Some((&server, "valkey-server"))).of(mode);
+            container.username = "default";
+            container.write("secrets/redis-password", &passwords);
+            container.start();
+            let user = container.query(&["default", PASSWORD], &["ACL", "GETUSER", "default"]);
+            let user = format!("{user:?}");
+            assert!(user.contains("+@all") && user.contains("~*"), "{mode:?}: {user}");
+            let refusal = container.query(&[], &["ROLE"]).expect_err("a password is required");
+            assert_eq!(refusal.code(), Some("NOAUTH"), "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn the_sidecar_cannot_have_the_name_of_another_user_that_the_script_makes() {
+    for (mode, username) in [
+        (Mode::Hive, "redis-hive-exporter"),
+        (Mode::Cluster, "redis-hive-exporter"),
+        (Mode::Cluster, "dev-shard-0"),
+    ] {
+        let mut container = config_echo_container().of(mode);
+        container.username = username;
+        let login_file = container.dir.join("login.json");
+        let output = container.command().env("REDIS_EXPORTER_LOGIN_FILE", login_file).output();
+        let output = output.expect("a shell");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{username}: {stderr}");
+        assert!(stderr.contains(&format!("HIVE_REDIS_USERNAME is '{username}'")), "{stderr}");
+    }
+}
+
 /// The SHA-256 of a password, in the syntax of an ACL rule.
 fn acl_password_hash(password: &str) -> String {
     let sum = run_for_stdout(&mut Command::new("sha256sum"), password.as_bytes());

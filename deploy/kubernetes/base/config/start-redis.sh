@@ -8,7 +8,7 @@
 # REDIS_CONF_DIR       more settings, *.conf, by name; in a hive redis.conf is the first. All of them are read
 #                      before what follows here, so that they cannot undo it. `dir` and `logfile` have no effect
 # REDIS_PASSWORD_FILE  passwords, one a line: the first is used, all are accepted; empty: none is asked for
-# HIVE_REDIS_USERNAME  the ACL user as which the sidecar logs in, made here; empty: the default one
+# HIVE_REDIS_USERNAME  the ACL user as which the sidecar logs in, made here; empty or default: the default one
 # REDIS_DATA           the working directory of Redis
 # REDIS_APPENDFSYNC    everysec or always; always in the settings wins. In a cluster it keeps the data and the node's ID
 #                      in REDIS_DATA, and empty starts a new, empty node. Empty in a hive: as in the settings, else everysec
@@ -86,6 +86,8 @@ done
 conf_dir=${REDIS_CONF_DIR-/etc/redis-hive}
 password_file=${REDIS_PASSWORD_FILE-}
 username=${HIVE_REDIS_USERNAME-}
+# Applications log in as this user too, so it must not be made with the few rights of a sidecar.
+[ "$username" != default ] || username=
 data=${REDIS_DATA:-/data}
 record=$data/redis-hive.record
 nodes=$data/nodes.conf
@@ -968,6 +970,10 @@ esac
 check_login
 if is_cluster; then prepare_cluster; else prepare_hive; fi
 own=$(own_settings)
+# Redis refuses a user that is defined twice. Only the line of the sidecar's user has quotes around the name.
+case $own in
+*"${line_end}user $username "*) fail "HIVE_REDIS_USERNAME is '$username', a user that this script makes for another purpose: choose another name" ;;
+esac
 report_overridden
 [ "$persistence" = off ] || explain_failed_load
 open_settings
