@@ -259,6 +259,28 @@ fn the_sidecar_keeps_its_files_and_can_read_the_others() {
     assert!(!new.dir.join(RECORD).exists());
 }
 
+/// No installed server has this setting, and the other tests show that they start without it. The
+/// fake server answers a wrong value as Redis does for each setting that takes `yes` or `no`.
+#[test]
+fn without_tls_the_protected_mode_of_the_bus_is_off_unless_the_settings_have_it() {
+    const SETTING: &str = "cluster-bus-port-protected-mode";
+    let container = echo_node();
+    container.write("conf/redis.conf", &format!("{SETTING} yes"));
+    assert!(!effective_config(&container).concat().contains(SETTING), "the server lacks it");
+    let server = format!(
+        r#"case $* in
+        *--{SETTING}*) echo "argument must be 'yes' or 'no'" >&2; exit 1 ;;
+        -) cat ;;
+        esac"#
+    );
+    install_script(&container, "bin/redis-server", &server);
+    let config = effective_config(&container).join("\n");
+    let (before, after) = config.split_once("/redis.conf").expect("the file is read");
+    assert!(before.contains(&format!("{SETTING} no\n")) && !after.contains(SETTING), "{config}");
+    let (_, with_tls) = run_with(&container, "HIVE_REDIS_TLS", "true");
+    assert!(with_tls.contains("tls-cluster yes") && !with_tls.contains(SETTING), "{with_tls}");
+}
+
 // Names and ports for clients
 
 const HOSTNAME: (&str, &str) = ("HIVE_ANNOUNCE_HOSTNAME", "node-0.example.com");

@@ -122,6 +122,8 @@ default_user="^[[:blank:]]*${quote}[Uu][Ss][Ee][Rr]${quote}[[:blank:]]\{1,\}${qu
 lent_rights=
 # Set if Redis must not rewrite the AOF that it loads.
 rewrite_min_size=
+# A line that precedes the settings of the user, so that they can change it.
+bus_default=
 
 # Calls this with each file of settings, in the order in which Redis reads them.
 each_conf() { # COMMAND...
@@ -780,8 +782,17 @@ forget_addresses() {
     fail "$nodes cannot be replaced: make room on the volume"
 }
 
+# A Redis with this setting may refuse a bus without TLS by default, and a server without the setting refuses the line.
+# Patch releases have added it, so the version tells nothing, but the answer to a wrong value does. With port 0, no server starts.
+allow_bus_without_tls() {
+    case $("$program" --port 0 --cluster-bus-port-protected-mode unknown </dev/null 2>&1) in
+    *"must be 'yes' or 'no'"*) bus_default='cluster-bus-port-protected-mode no' ;;
+    esac
+}
+
 prepare_cluster() {
     check_version_and_directory
+    [ "${HIVE_REDIS_TLS:-false}" = true ] || allow_bus_without_tls
     case $client_port:$version in
     :* | *:Valkey*' v=9.'* | *:Valkey*' v='[1-9][0-9].*) ;;
     *) fail "REDIS_ANNOUNCE_PORT needs Valkey 9 or later, and this is ${version%% sha=*}: remove the variable, and give each node a name of its own" ;;
@@ -890,6 +901,7 @@ open_settings() { # LINE...
     rm -f -- "$pipe"
     # Only a cluster starts with an included file, which may change these defaults.
     ! find_setting include || printf '%s\n' "$node_timeout" 'repl-backlog-size 16mb' >&3
+    [ -z "$bus_default" ] || echo "$bus_default" >&3
     each_conf pass_on >&3
     printf '%s\n' "$own" "$@" >&3
     exec 3>&-
