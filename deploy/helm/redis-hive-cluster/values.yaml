@@ -114,6 +114,9 @@ external:
   loadBalancerSourceRanges: []
   # -- `Local` keeps the addresses of clients, `Cluster` uses all machines; empty: the default of Kubernetes
   externalTrafficPolicy: ""
+  # -- Seconds that a load balancer may need until it reaches a replaced pod. For this time a new replica is not ready, so a
+  # rollout waits, and the replica takes over only from a dead master
+  waitSeconds: 0
   # -- Annotations of these Services. `{pod}` and `{hostname}` in their values are replaced
   annotations: {}
 

@@ -15,4 +15,5 @@ external:
   loadBalancerClass: ""
   loadBalancerSourceRanges: []
   externalTrafficPolicy: ""
+  waitSeconds: 0
   annotations: {}

@@ -85,8 +85,8 @@ spec:
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
         - {name: HIVE_LAST_COPY_TIMEOUT, value: {{ sub $values.terminationGracePeriodSeconds 30 }}s}
         {{- if $values.external.enabled }}
-        # The name leads to a Service, which keeps its address when the pod is replaced.
-        - {name: HIVE_HOSTNAME_TTL, value: 0s}
+        # The name leads to a Service, which keeps its address. Only its load balancer has to learn of a new pod.
+        - {name: HIVE_HOSTNAME_TTL, value: {{ int $values.external.waitSeconds }}s}
         {{- end }}
         {{- with concat (include "redis-hive.usersEnv" $root | fromYamlArray) $values.hive.extraEnv }}
         {{- toYaml . | nindent 8 }}

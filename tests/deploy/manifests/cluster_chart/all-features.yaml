@@ -15,6 +15,7 @@ external:
   loadBalancerClass: example.com/balancer
   loadBalancerSourceRanges: [192.0.2.0/24]
   externalTrafficPolicy: Local
+  waitSeconds: 120
   annotations: {example.com/dns: "{hostname} for {pod}"}
 persistence: {enabled: true, storageClass: "-", retention: {whenDeleted: Delete}}
 backup: {schedule: "0 * * * *", restoreFrom: old, volume: {persistentVolumeClaim: {claimName: b}}}

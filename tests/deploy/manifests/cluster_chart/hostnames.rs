@@ -33,8 +33,10 @@ fn variable(set: &Value, ordinal: u16, container_name: &str, name: &str) -> Opti
 fn both_containers_get_the_name_of_their_pod_only_if_a_value_asks_for_it() {
     for (values, hostname, ttl) in [
         ("", None, None),
+        ("external: {waitSeconds: 120}", None, None),
+        (PORTS, Some("example.com".to_owned()), Some("0s")),
         (NAMES, Some(format!("{NAME}-1-1.{NAME}-peers.shop.svc.cluster.local")), None),
-        (ALL_FEATURES, Some(format!("{NAME}-1-1.redis.example.com")), Some("0s")),
+        (ALL_FEATURES, Some(format!("{NAME}-1-1.redis.example.com")), Some("120s")),
     ] {
         let Some(objects) = objects(values) else { return };
         let set = object(&objects, "StatefulSet", "-1");
@@ -42,7 +44,7 @@ fn both_containers_get_the_name_of_their_pod_only_if_a_value_asks_for_it() {
             assert_eq!(variable(set, 1, container, "HIVE_ANNOUNCE_HOSTNAME"), hostname);
         }
         assert_eq!(variable(set, 1, "hive", "HIVE_HOSTNAME_TTL").as_deref(), ttl);
-        assert_eq!(variable(set, 1, "redis", "REDIS_ANNOUNCE_PORT"), None);
+        assert_eq!(variable(set, 1, "redis", "REDIS_ANNOUNCE_PORT").is_some(), values == PORTS);
         assert_eq!(of_kind(&objects, "Service").count() > 2, ttl.is_some());
     }
 }
