@@ -25,6 +25,5 @@ switch the check of the rollout off. It must stay possible after a broken upgrad
 ---
 # Fails if the {{ $action }} would lose data. Its log says why.
 {{- $spec := include "redis-hive-cluster.checkSpec" (dict "root" $ "checksRollout" (and $checksRollout (eq $action "upgrade"))) }}
-{{- $pod := dict "root" $ "suffix" (printf "-%s-check" $action) "labels" (include "redis-hive.upgradeCheckLabels" $) "spec" $spec }}
-{{ include "redis-hive.hookPod" (set $pod "annotations" (dict "helm.sh/hook" (print "pre-" $action))) }}
+{{ include "redis-hive.checkPod" (dict "root" $ "action" $action "spec" $spec) }}
 {{- end }}

@@ -25,9 +25,6 @@ containers:
     {{- include "redis-hive.containerSecurity" . | nindent 4 }}
 {{- end }}
 {{- if include "redis-hive.checksRollback" . }}
-{{- $pod := dict "root" . "suffix" "-rollback-check" "labels" (include "redis-hive.upgradeCheckLabels" .) "spec" (include "redis-hive.rollbackCheckSpec" .) }}
-{{- /* The proxy of a service mesh may never end, and Helm would wait for it. */}}
-{{- $annotations := dict "helm.sh/hook" "pre-rollback" "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled" }}
 # Fails if a rollback to this revision would leave the hive without a leader. Its log says what to do.
-{{ include "redis-hive.hookPod" (set $pod "annotations" $annotations) }}
+{{ include "redis-hive.checkPod" (dict "root" . "action" "rollback" "spec" (include "redis-hive.rollbackCheckSpec" .)) }}
 {{- end }}

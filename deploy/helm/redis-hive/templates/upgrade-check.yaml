@@ -10,7 +10,6 @@ containers:
     {{- include "redis-hive.containerSecurity" . | nindent 4 }}
 {{- end }}
 {{- if .Values.upgradeCheck.enabled }}
-{{- $pod := dict "root" . "suffix" "-upgrade-check" "labels" (include "redis-hive.upgradeCheckLabels" .) "spec" (include "redis-hive.upgradeCheckSpec" .) }}
 # Fails while a member is missing or not in sync: the rollout would stop a second one. Its log says which.
-{{ include "redis-hive.hookPod" (set $pod "annotations" (dict "helm.sh/hook" "pre-upgrade")) }}
+{{ include "redis-hive.checkPod" (dict "root" . "action" "upgrade" "spec" (include "redis-hive.upgradeCheckSpec" .)) }}
 {{- end }}

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::assert_refused;
 use crate::helm::{
-    KUBE_VERSION, both_helm_versions, chart_dir, cluster_chart_dir, newest_helm, template,
+    AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, chart_dir, cluster_chart_dir, newest_helm,
+    template,
 };
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
@@ -55,6 +56,23 @@ fn kubectl_never_has_to_change_the_pod_of_a_hook() {
             }
         }
         assert_eq!(applied.len(), 2 * hooks, "the change reaches every hook");
+    }
+}
+
+/// Helm waits until such a pod has ended, and the proxy of a service mesh may never end.
+#[test]
+fn no_check_before_an_upgrade_or_a_rollback_gets_the_proxy_of_a_mesh() {
+    let Some(helm) = newest_helm() else { return };
+    let checked = "upgradeCheck: {enabled: true}\ntest: {enabled: false}";
+    for (chart, values) in [(cluster_chart_dir(), ""), (chart_dir(), "quorum: 2")] {
+        let args = ["--kube-version", KUBE_VERSION, AS_WITH_A_CLUSTER];
+        let text = template(&helm, &chart, &args, &format!("{checked}\n{values}")).unwrap();
+        let Some(objects) = parse_yaml(&text) else { return };
+        assert_eq!(of_kind(&objects, "Pod").count(), 2, "{}", chart.display());
+        for metadata in of_kind(&objects, "Pod").map(|pod| &pod["metadata"]) {
+            assert_eq!(metadata["annotations"]["sidecar.istio.io/inject"], "false", "{metadata}");
+            assert_eq!(metadata["annotations"]["linkerd.io/inject"], "disabled", "{metadata}");
+        }
     }
 }
 
