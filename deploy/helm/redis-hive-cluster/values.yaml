@@ -27,7 +27,8 @@ commonAnnotations: {}
 
 # -- Seconds that a stopping pod may take. A master that finds no successor stays until 30 s before that
 terminationGracePeriodSeconds: 90
-# -- Seconds that a new pod must be ready before the next old one is stopped
+# -- Seconds that a new pod must be ready before it counts as available. A rollout may not wait for that, and does not at least up
+# to Kubernetes 1.34. To wait for load balancers, set `external.waitSeconds`
 minReadySeconds: 5
 # -- Number of old revisions to keep
 revisionHistoryLimit: 10

@@ -31,7 +31,8 @@ syncReplicas: 0
 nativeSidecar: auto
 # -- Seconds that a stopping pod may take. Almost never used up; it keeps the last copy alive while a new pod copies it
 terminationGracePeriodSeconds: 600
-# -- Seconds that a new pod must be ready before the next old one is stopped
+# -- Seconds that a new pod must be ready before a Deployment stops the next old one. In the rollout of a StatefulSet, Kubernetes
+# may ignore it, and does so at least up to 1.34
 minReadySeconds: 5
 # -- Number of old revisions to keep
 revisionHistoryLimit: 10

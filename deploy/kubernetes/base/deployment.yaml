@@ -14,7 +14,8 @@ spec:
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 1
-  # Clients and proxies of the cluster have learned of a new pod before the next old one goes.
+  # Clients and proxies of the cluster have learned of a new pod before the next old one goes. The rollout of a parallel
+  # StatefulSet may ignore this. A stopping node still accepts clients for 5 s then, and the data does not depend on it.
   minReadySeconds: 5
   # A pod whose successor copies much data stops slowly.
   progressDeadlineSeconds: 3600

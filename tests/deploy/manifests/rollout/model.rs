@@ -47,9 +47,11 @@ pub struct PodModel {
 impl PodModel {
     /// Whether the controllers count the pod as available.
     pub fn is_available(&self) -> bool {
-        !self.dead
-            && self.stopping_ticks.is_none()
-            && self.ready_ticks.is_some_and(|ticks| ticks >= MIN_READY_TICKS)
+        self.is_ready() && self.ready_ticks >= Some(MIN_READY_TICKS)
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.dead && self.stopping_ticks.is_none() && self.ready_ticks.is_some()
     }
 }
 
@@ -368,7 +370,8 @@ fn reconcile_stateful_set(model: &mut RolloutModel, parallel: bool, waits_for_al
             pod.stopping_ticks = Some(0);
             return;
         }
-        if !pod.is_available() {
+        // This step ignores `minReadySeconds`, so that value only delays a set that is not parallel.
+        if !pod.is_ready() {
             return;
         }
     }
