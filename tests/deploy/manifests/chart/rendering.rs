@@ -368,6 +368,10 @@ fn the_test_pod_is_hardened() {
     }
 }
 
+/// A parent chart has the same `instance`, so the selector needs the name too.
+const DELETE_ALL_PODS: &str = "kubectl delete pods --namespace default \
+    --selector=app.kubernetes.io/name=redis-hive,app.kubernetes.io/instance=redis-hive";
+
 /// Values, the phrases that the notes must have, and the phrases that they must not have.
 const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     (
@@ -379,6 +383,8 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ("hive: {settings: {standby-of: 'redis://first'}}", &["import status"], &["helm test"]),
     ("{quorum: 2, syncReplicas: 1, persistence: {enabled: true}}", &["restore a snapshot"], &[]),
     ("{quorum: 2, persistence: {enabled: true}}", &[], &["snapshot"]),
+    ("{quorum: 2, persistence: {enabled: true}}", &[DELETE_ALL_PODS], &[]),
+    ("{}", &[], &["delete pods"]),
     ("exporter: {enabled: true}", &[], &["WARNING", "exporter-passwords"]),
     ("exporter: {enabled: true, passwordsKey: own}", &["own=exporter-passwords"], &["WARNING"]),
     ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),

@@ -16,13 +16,29 @@ use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
 
 /// Helm 3 prints no notes without a cluster.
+fn notes(values: &str) -> Option<String> {
+    let mut command = Command::new(find_tool("helm-4")?);
+    command.args(["install", "cache", "--namespace=shop", "--dry-run=client", "--values=-"]);
+    let printed = run_for_stdout(command.arg(cluster_chart_dir()), values.as_bytes());
+    Some(printed.split_once("NOTES:").expect("there are notes").1.to_owned())
+}
+
+/// A rollout replaces the pod with the highest ordinal of each shard, and then waits for it.
+#[test]
+fn the_notes_warn_and_then_name_the_pods_that_block_a_corrected_installation() {
+    for (nodes, pods) in [(1, None), (2, Some("c-0-0 c-1-0")), (3, Some("c-0-0 c-0-1 c-1-0 c-1-1"))]
+    {
+        let sizes = format!("shards: 1, drainingShards: 1, nodesPerShard: {nodes}");
+        let Some(notes) = notes(&format!("{{fullnameOverride: c, {sizes}}}")) else { return };
+        let parts = notes.split_once("kubectl delete pods --namespace shop ");
+        assert_eq!(parts.and_then(|(_, after)| after.lines().next()), pods, "{notes}");
+        assert!(parts.is_none_or(|(before, _)| before.contains("only copy")), "{notes}");
+    }
+}
+
 #[test]
 fn the_notes_have_the_secret_and_the_cure_of_a_refused_rollback() {
-    let Some(helm) = find_tool("helm-4") else { return };
-    let mut command = Command::new(helm);
-    command.args(["install", "cache", "--namespace=shop", "--dry-run=client"]);
-    let printed = run_for_stdout(command.arg(cluster_chart_dir()), b"");
-    let (_, notes) = printed.split_once("NOTES:").expect("there are notes");
+    let Some(notes) = notes("") else { return };
     for phrase in [
         "kubectl create secret generic cache-redis-hive-cluster --namespace shop",
         "--from-file=hive-secret=",
