@@ -473,7 +473,7 @@ fn is_numbered_field(field: &str, name: &str) -> bool {
 }
 
 /// Parses `7.0.15`. A suffix such as `-rc1` is ignored, and a missing patch version is 0.
-fn parse_version(text: &str) -> Result<Version, InfoError> {
+pub(crate) fn parse_version(text: &str) -> Result<Version, InfoError> {
     let invalid = InfoError::Invalid("redis_version");
     let mut parts = text.splitn(3, '.');
     let mut part = || parts.next().unwrap_or_default();

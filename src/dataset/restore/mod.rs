@@ -201,7 +201,7 @@ fn check_loadable(
 ) -> Result<RdbReader, Refusal> {
     let version = server.version.unwrap_or_default();
     let writer = file.metadata.server.clone().unwrap_or("the server that wrote it".to_owned());
-    if !rdb::can_read_file(version, server.valkey, file.metadata.version) {
+    if !rdb::can_read_file(version, server.valkey, &file.metadata) {
         let format = match file.metadata.version {
             RdbVersion::Redis(version) => format!("Redis format {version}"),
             RdbVersion::Valkey(version) => format!("Valkey format {version}"),

@@ -1,7 +1,10 @@
 //! What the bytes of an RDB file show without a server: the fields of its header, and how much
 //! memory its keys can take.
 
+use hive_election_api::Version;
+
 use super::format::{OPCODE_EOF, RdbError, RdbVersion, parse_rdb_version};
+use crate::info::parse_version;
 
 /// How many bytes are searched for auxiliary fields. A server writes them first, in far fewer
 /// bytes.
@@ -48,6 +51,11 @@ impl RdbMetadata {
             }
         }
         Ok(file)
+    }
+
+    /// The version of the server that wrote the file.
+    pub(super) fn server_version(&self) -> Option<Version> {
+        parse_version(self.server.as_ref()?.split_once(' ')?.1).ok()
     }
 }
 

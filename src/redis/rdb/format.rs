@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use crc::{CRC_64_REDIS, Crc, Table};
 use hive_election_api::Version;
 
+use super::contents::RdbMetadata;
 use crate::info::RedisInfo;
 
 /// The length of the magic bytes and the version: `REDIS0011`, or `VALKEY080` since Valkey 9.
@@ -24,13 +25,7 @@ const TAIL_LEN: usize = 512;
 /// The size of one read from a file.
 const CHECK_CHUNK_SIZE: usize = 256 << 10;
 
-/// The newest RDB version that [`max_rdb_version`] knows. A newer Redis than those listed there may
-/// write a newer version.
-const NEWEST_RDB_VERSION: u32 = 14;
-
-/// The first Valkey with a format of its own, and the first that can still write the format of
-/// Redis for an older replica.
-const VALKEY_9_0: Version = Version { major: 9, minor: 0, patch: 0 };
+/// The first Valkey with a format of its own that can still write an older one for an older replica.
 const VALKEY_9_1: Version = Version { major: 9, minor: 1, patch: 0 };
 
 static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -206,10 +201,10 @@ pub(super) fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), Rdb
     }
 }
 
-/// The highest version of Redis's format that a server writes and reads; `None` if the server is newer than all
-/// releases listed here.
-fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
-    Some(match (valkey, version.major, version.minor) {
+/// The highest version of Redis's format that a server reads. For a server that is newer than all
+/// listed releases, this is only a lower limit.
+fn max_rdb_version(version: Version, valkey: bool) -> u32 {
+    match (valkey, version.major, version.minor) {
         // Valkey reads no format that Redis has introduced since they parted.
         (true, ..) => 11,
         (false, ..7, _) => 9,
@@ -217,46 +212,63 @@ fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
         (false, 7, 2 | 3) => 11,
         (false, 7, _) | (false, 8, ..=5) => 12,
         (false, 8, 6 | 7) => 13,
-        (false, 8, 8 | 9) => NEWEST_RDB_VERSION,
-        (false, ..) => return None,
-    })
+        (false, 8, 8) => 14,
+        (false, ..) => 15,
+    }
 }
 
-/// Whether this server can read a file of this RDB version. A Redis that is newer than all known
-/// releases is assumed to read every file in the Redis format.
-pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
-    match file {
-        RdbVersion::Redis(version) => {
-            max_rdb_version(server, valkey).is_none_or(|newest| version <= newest)
-        }
-        RdbVersion::Valkey(_) => valkey && server >= VALKEY_9_0,
+/// Like [`max_rdb_version`], for Valkey's own format. 0 if the server does not read that format.
+fn max_valkey_version(version: Version, valkey: bool) -> u32 {
+    match (valkey, version.major, version.minor) {
+        (false, ..) | (true, ..9, _) => 0,
+        (true, 9, 0 | 1) => 80,
+        (true, ..) => 81,
     }
+}
+
+/// Whether the server is newer than the releases that the two tables above were written for.
+fn has_unknown_format(version: Version, valkey: bool) -> bool {
+    (version.major, version.minor) > if valkey { (9, 2) } else { (8, 10) }
+}
+
+/// A patch release never changes the format.
+fn is_same_or_newer(reader: Version, writer: Version) -> bool {
+    (reader.major, reader.minor) >= (writer.major, writer.minor)
+}
+
+/// Whether this server can read a file with this header. A format that is not known here needs a
+/// server that is not known either, and not older than the one that the file names as its writer.
+pub fn can_read_file(server: Version, valkey: bool, file: &RdbMetadata) -> bool {
+    let (is_known_to_read, is_own_format) = match file.version {
+        RdbVersion::Redis(version) => (version <= max_rdb_version(server, valkey), !valkey),
+        RdbVersion::Valkey(version) => (version <= max_valkey_version(server, valkey), valkey),
+    };
+    is_known_to_read
+        || (is_own_format
+            && has_unknown_format(server, valkey)
+            && file.server_version().is_none_or(|writer| is_same_or_newer(server, writer)))
 }
 
 /// Whether `replica` can load the RDB files of `master`, as far as it is known. An older server
 /// refuses the format of a newer one, discards its own data, and asks for a full sync again at
 /// once.
 pub fn can_load_from(replica: &RedisInfo, master: &RedisInfo) -> bool {
-    let is_valkey_9 =
-        |server: &RedisInfo| server.valkey && server.replication.version >= VALKEY_9_0;
-    let needs_valkey_format = is_valkey_9(master)
-        && (master.replication.version < VALKEY_9_1 || master.has_expiring_fields);
-    (is_valkey_9(replica) || !needs_valkey_format)
-        && is_rdb_compatible(rdb_version_of(replica), rdb_version_of(master))
+    let (ours, theirs) = (replica.replication.version, master.replication.version);
+    if has_unknown_format(theirs, master.valkey) {
+        return replica.valkey == master.valkey && is_same_or_newer(ours, theirs);
+    }
+    let needs_valkey_format = max_valkey_version(theirs, master.valkey) > 0
+        && (theirs < VALKEY_9_1 || master.has_expiring_fields);
+    (max_valkey_version(ours, replica.valkey) > 0 || !needs_valkey_format)
+        && max_rdb_version(theirs, master.valkey) <= max_rdb_version(ours, replica.valkey)
 }
 
-fn rdb_version_of(info: &RedisInfo) -> Option<u32> {
-    max_rdb_version(info.replication.version, info.valkey)
-}
-
-fn is_rdb_compatible(replica: Option<u32>, master: Option<u32>) -> bool {
-    master.unwrap_or(NEWEST_RDB_VERSION) <= replica.unwrap_or(u32::MAX)
-}
-
-/// Whether the format is the likely reason if full syncs from `master` to `replica` fail: the
-/// master is newer, and its format is not known here.
+/// Whether the format is the likely reason if full syncs from `master` to `replica` fail. Valkey
+/// 9.2 writes an older format for an older replica, but gives up at a key of its new type, and its
+/// `INFO` does not show whether it has one.
 pub(crate) fn may_be_too_old(replica: &RedisInfo, master: &RedisInfo) -> bool {
-    rdb_version_of(master).is_none() && replica.replication.version < master.replication.version
+    let format = |info: &RedisInfo| max_valkey_version(info.replication.version, info.valkey);
+    format(master) > format(replica).max(max_valkey_version(VALKEY_9_1, true))
 }
 
 /// The product and the version of a server, such as `Redis 7.2.4`.
@@ -419,13 +431,18 @@ mod tests {
         }
     }
 
+    const INFO: &str = include_str!("../../../tests/corpus/info/valkey-9-1-master");
+
+    fn server(valkey: bool, major: u16, minor: u16) -> RedisInfo {
+        let mut server = RedisInfo::parse(INFO).expect("a valid INFO");
+        (server.valkey, server.replication.version) = (valkey, Version { major, minor, patch: 0 });
+        server
+    }
+
     /// Each case was observed with real servers. It lists the master, the replica, and whether the
     /// replica loaded the master's file.
     #[test]
     fn an_older_server_does_not_load_the_copy_of_a_newer_one() {
-        let server = |valkey: bool, major, minor| {
-            max_rdb_version(Version { major, minor, patch: 0 }, valkey)
-        };
         let (redis, valkey) = (false, true);
         for (master, replica, can_load) in [
             (server(redis, 8, 2), server(redis, 7, 0), false),
@@ -442,29 +459,74 @@ mod tests {
             (server(redis, 7, 0), server(redis, 8, 2), true),
             (server(redis, 7, 0), server(valkey, 9, 1), true),
         ] {
-            assert_eq!(is_rdb_compatible(replica, master), can_load, "{master:?} {replica:?}");
+            let labels = (server_label(&master), server_label(&replica));
+            assert_eq!(can_load_from(&replica, &master), can_load, "{labels:?}");
         }
-        let unknown = server(redis, 99, 0);
-        assert!(
-            is_rdb_compatible(unknown, unknown) && is_rdb_compatible(unknown, server(redis, 8, 8))
-        );
-        assert!(is_rdb_compatible(server(redis, 8, 8), unknown), "the format may be the same");
-        assert!(
-            !is_rdb_compatible(server(redis, 8, 6), unknown)
-                && !is_rdb_compatible(server(valkey, 9, 1), unknown)
-        );
+    }
+
+    /// The formats of these servers are taken from their sources.
+    #[test]
+    fn an_unknown_format_needs_a_replica_of_the_same_or_a_newer_version() {
+        let (redis, valkey) = (false, true);
+        for (master, replica, can_load) in [
+            (server(redis, 8, 10), server(redis, 8, 8), false),
+            (server(redis, 8, 8), server(redis, 8, 10), true),
+            (server(redis, 8, 12), server(redis, 8, 10), false),
+            (server(redis, 9, 2), server(redis, 9, 0), false),
+            (server(redis, 9, 0), server(redis, 9, 2), true),
+            (server(redis, 8, 10), server(redis, 9, 0), true),
+            (server(redis, 9, 0), server(valkey, 10, 0), false),
+            (server(valkey, 9, 2), server(valkey, 9, 1), true),
+            (server(valkey, 10, 0), server(valkey, 9, 2), false),
+            (server(valkey, 9, 2), server(valkey, 10, 0), true),
+            (server(valkey, 10, 0), server(redis, 11, 0), false),
+        ] {
+            let labels = (server_label(&master), server_label(&replica));
+            assert_eq!(can_load_from(&replica, &master), can_load, "{labels:?}");
+            let mut patched = master.clone();
+            patched.replication.version.patch = 3;
+            assert!(can_load_from(&master, &patched) && !may_be_too_old(&master, &patched));
+        }
+        assert!(may_be_too_old(&server(valkey, 9, 1), &server(valkey, 9, 2)));
+        assert!(!may_be_too_old(&server(valkey, 8, 1), &server(valkey, 9, 1)));
+    }
+
+    #[test]
+    fn a_file_is_only_sent_to_a_server_that_can_read_its_format() {
+        let (redis, valkey) = (false, true);
+        for (header, writer, (is_valkey, major, minor), can_read) in [
+            ("REDIS0015", "8.10.0", (redis, 8, 8), false),
+            ("REDIS0015", "8.10.2", (redis, 8, 10), true),
+            ("REDIS0015", "9.2.0", (redis, 9, 0), true),
+            ("REDIS0016", "8.12.0", (redis, 8, 10), false),
+            ("REDIS0016", "", (redis, 8, 10), false),
+            ("REDIS0016", "8.12.3", (redis, 8, 12), true),
+            ("REDIS0016", "8.12.0", (redis, 9, 0), true),
+            ("REDIS0017", "9.0.0", (redis, 8, 12), false),
+            // The files of `import dump` name no writer.
+            ("REDIS0016", "", (redis, 8, 12), true),
+            ("REDIS0012", "7.4.0", (valkey, 10, 0), false),
+            ("VALKEY080", "9.0.0", (valkey, 8, 1), false),
+            ("VALKEY080", "9.1.0", (valkey, 9, 0), true),
+            ("VALKEY080", "9.0.0", (redis, 9, 0), false),
+            ("VALKEY081", "9.2.0", (valkey, 9, 1), false),
+            ("VALKEY081", "9.2.0", (valkey, 9, 2), true),
+            ("VALKEY082", "10.0.0", (valkey, 9, 2), false),
+            ("VALKEY082", "10.0.0", (valkey, 10, 0), true),
+            ("VALKEY083", "10.1.0", (valkey, 10, 0), false),
+        ] {
+            let field = if header.starts_with('V') { "\x0avalkey-ver" } else { "\x09redis-ver" };
+            let length = [writer.len() as u8];
+            let file = [header.as_bytes(), b"\xfa", field.as_bytes(), &length, writer.as_bytes()];
+            let file = RdbMetadata::parse(&file.concat()).expect("a header");
+            let server = Version { major, minor, patch: 0 };
+            assert_eq!(can_read_file(server, is_valkey, &file), can_read, "{header} for {server}");
+        }
     }
 
     #[test]
     fn only_valkey_9_loads_what_valkey_cannot_write_in_the_format_of_redis() {
-        let info = include_str!("../../../tests/corpus/info/valkey-9-1-master");
-        let server = |valkey, major, minor| {
-            let mut server = RedisInfo::parse(info).expect("a valid INFO");
-            (server.valkey, server.replication.version) =
-                (valkey, Version { major, minor, patch: 0 });
-            server
-        };
-        let expiring = info.replace("keys_with_volatile_items=0", "keys_with_volatile_items=10");
+        let expiring = INFO.replace("keys_with_volatile_items=0", "keys_with_volatile_items=10");
         let expiring = RedisInfo::parse(&expiring).expect("a valid INFO");
         for replica in [server(false, 7, 4), server(false, 8, 8), server(true, 8, 1)] {
             assert!(can_load_from(&replica, &server(true, 9, 1)));
