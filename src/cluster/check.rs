@@ -56,8 +56,8 @@ pub async fn run(settings: NodeSettings) -> Vec<Finding> {
 async fn check_redis(settings: &Arc<NodeSettings>) -> Result<String, String> {
     let mut redis = LocalRedis::new(settings.clone(), settings.cluster.read_access()?);
     let state = redis.read(settings.shards).await;
-    if let Some(warning) = redis.check_login(&state).await {
-        return Err(warning.to_owned());
+    if let Some(problem) = redis.check_login(&state).await {
+        return Err(format!("{problem}: {}", problem.code.entry().advice));
     }
     let resizing = match state {
         RedisState::Gone => return Err(format!("{}: check --redis", Wait::RedisGone)),

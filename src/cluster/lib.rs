@@ -12,7 +12,7 @@
 //! | [`decider`], [`master_history`] | what the rules need to know about time |
 //! | `local_redis` | reading the local Redis and its volume, and executing actions there |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
-//! | `http`, [`status`], [`master_change`] | probes, metrics, the status and the web page |
+//! | `http`, [`status`], `problems`, [`master_change`] | probes, metrics, the status with its problems, and the web page |
 //! | [`check`], [`backup`], `switchover` | the commands of these names |
 //! | [`report`], [`table`], [`slots`], [`identity`] | plain data |
 //!
@@ -27,6 +27,7 @@ mod local_redis;
 pub mod master_change;
 pub mod master_history;
 mod peers;
+mod problems;
 pub mod report;
 pub mod rules;
 mod settings;
@@ -37,6 +38,7 @@ mod switchover;
 pub mod table;
 
 pub use http::refusal_of_hive_path;
+pub use peers::{FetchError, Survey};
 pub use settings::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
 pub use sidecar::run;
 

@@ -52,7 +52,7 @@ pub(crate) fn sign(keyring: &Keyring, nonce: &str, json: &str) -> Option<String>
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FetchError {
+pub enum FetchError {
     #[error("does not answer")]
     NoAnswer,
     #[error("has another secret: give all nodes the same --secret-file")]
@@ -65,7 +65,7 @@ pub(crate) enum FetchError {
     Unreadable,
 }
 
-pub(crate) type Survey = BTreeMap<IpAddr, Result<Report, FetchError>>;
+pub type Survey = BTreeMap<IpAddr, Result<Report, FetchError>>;
 
 /// Fetches reports.
 #[derive(Clone)]
@@ -256,6 +256,7 @@ mod tests {
             waiting: None,
             warning: None,
             notes: Vec::new(),
+            problems: Vec::new(),
             master_change: None,
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");

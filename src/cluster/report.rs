@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hive_status::problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
@@ -41,9 +42,20 @@ pub struct Report {
     /// For people: what is worth knowing, and is no problem now.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The texts of `waiting`, `warning` and `notes`, each with its code. Sidecars up to 0.3.0 neither
+    /// send nor read this.
+    #[serde(default)]
+    pub problems: Vec<ReportedProblem>,
     /// When and why the master of the shard last changed.
     #[serde(default)]
     pub master_change: Option<MasterChange>,
+}
+
+/// The code is a string, so that a code of a newer sidecar does not make its report unreadable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedProblem {
+    pub code: String,
+    pub text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -152,17 +164,22 @@ pub struct Record {
     pub was_master: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    #[error(
-        "Redis cannot write its AOF, and refuses writes with MISCONF: its volume is full, read-only \
-         or broken"
-    )]
     Disk,
-    #[error("Redis has reached maxmemory, and refuses writes with OOM: delete keys, or raise it")]
     Memory,
-    #[error("Redis refuses writes with NOREPLICAS: it has fewer than min-replicas-to-write")]
     Replicas,
+}
+
+impl Refusal {
+    pub fn problem(self) -> Problem {
+        let code = match self {
+            Refusal::Disk => Code::ClusterDiskFails,
+            Refusal::Memory => Code::MemoryFull,
+            Refusal::Replicas => Code::ClusterNoReplicas,
+        };
+        Problem::new(code, &[])
+    }
 }
 
 /// The link of a replica to its master, with the seconds since it heard from it.
@@ -182,6 +199,43 @@ pub enum MigrationSide {
 }
 
 impl Report {
+    /// Adds why the sidecar waits: the result of `Wait::problem`, or the cause behind that.
+    pub fn add_wait(&mut self, problem: &Problem) {
+        self.waiting = Some(self.add_code(problem));
+    }
+
+    /// Adds a problem that no rule waits for.
+    pub fn add_problem(&mut self, problem: &Problem) {
+        let earlier = self.warning.take().map_or(String::new(), |it| it + "; ");
+        self.warning = Some(earlier + self.add_code(problem).as_str());
+    }
+
+    /// Adds a risk or a past loss, which leaves the cluster healthy.
+    pub fn add_note(&mut self, problem: &Problem) {
+        let text = self.add_code(problem);
+        self.notes.push(text);
+    }
+
+    fn add_code(&mut self, problem: &Problem) -> String {
+        debug_assert!(problem.code.occurs_in_cluster(), "{problem:?} is not listed for a cluster");
+        let code = problem.code.entry().id.to_owned();
+        self.problems.push(ReportedProblem { code, text: problem.to_string() });
+        problem.to_string()
+    }
+
+    /// The code and the text of each problem and note, from a sidecar of any version.
+    pub fn coded_texts(&self) -> Vec<(Code, &String)> {
+        if self.problems.is_empty() {
+            let texts = self.waiting.iter().chain(&self.warning).chain(&self.notes);
+            return texts.map(|text| (Code::ClusterOtherVersion, text)).collect();
+        }
+        let code = |id: &str| {
+            let entry = Code::entries().iter().find(|entry| entry.id == id);
+            entry.map_or(Code::ClusterOtherVersion, |entry| entry.code)
+        };
+        self.problems.iter().map(|problem| (code(&problem.code), &problem.text)).collect()
+    }
+
     pub fn server(&self) -> Option<&Server> {
         match &self.redis {
             RedisState::Running(server) => Some(server),

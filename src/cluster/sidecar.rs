@@ -10,7 +10,7 @@ use hive_discovery::Discovery;
 use hive_redis::UserSync;
 use hive_redis::client::RedisConnection;
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
-use hive_status::problem::Code;
+use hive_status::problem::{Code, Problem};
 use hive_status::timestamp_now;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -23,7 +23,7 @@ use crate::local_redis::LocalRedis;
 use crate::local_redis::volume::{LocalVolume, start_failure};
 use crate::master_change::MasterChanges;
 use crate::peers::{self, Peers, ReportClient, boot_time};
-use crate::report::{REPORT_VERSION, RedisState, Report};
+use crate::report::{REPORT_VERSION, RedisState, Refusal, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
 
@@ -71,7 +71,7 @@ pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
 }
 
 /// The last valid number in `--shards-file`, and why the present content is not valid.
-type ShardCount = (Shard, Option<String>);
+type ShardCount = (Shard, Option<Problem>);
 
 struct Sidecar {
     settings: Arc<NodeSettings>,
@@ -92,10 +92,10 @@ struct Sidecar {
     counters: Counters,
     last_decision: Decision,
     /// When the cause of the present wait was last looked for, and the result.
-    cause_of_wait: (Instant, Option<String>),
+    cause_of_wait: (Instant, Option<Problem>),
     /// The warnings of the last turn.
-    logged: Vec<String>,
-    last_data_loss: Option<String>,
+    logged: Vec<Problem>,
+    last_data_loss: Option<Problem>,
 }
 
 impl Sidecar {
@@ -225,25 +225,31 @@ impl Sidecar {
             shards,
             stopping: self.stopping.borrow().is_some(),
             redis,
-            waiting: self.last_decision.wait.as_ref().map(Wait::to_string),
+            waiting: None,
             warning: None,
             notes: Vec::new(),
+            problems: Vec::new(),
             master_change: None,
         };
         report.master_change = self.master_changes.update(&report, &self.peers.reports());
         if self.decider.observe(boot_time(), &mut report) {
             self.count_data_loss("a copy that was not current has taken over");
         }
-        if let Some(cause) = self.find_cause_of_wait(&report).await {
-            report.waiting = Some(cause);
+        let cause = self.find_cause_of_wait(&report).await;
+        if let Some(wait) = cause.or_else(|| self.last_decision.wait.as_ref().map(Wait::problem)) {
+            report.add_wait(&wait);
         }
         self.add_warnings(&mut report, shards_error).await;
         report
     }
 
-    /// What the rules cannot know: why Redis does not start, or cannot copy its master.
-    async fn find_cause_of_wait(&mut self, report: &Report) -> Option<String> {
+    /// What the rules cannot know: why Redis does not start, cannot copy its master, or cannot move
+    /// slots.
+    async fn find_cause_of_wait(&mut self, report: &Report) -> Option<Problem> {
         let (wait, (since, cause)) = (&self.last_decision.wait, &mut self.cause_of_wait);
+        if let Some(Wait::BatchFailed(_)) = wait {
+            return self.redis.blame_io_threads(report.server()?);
+        }
         if since.elapsed() >= CAUSE_INTERVAL {
             let master_ip =
                 report.server().and_then(|it| it.master_ip).filter(|ip| !ip.is_unspecified());
@@ -252,7 +258,7 @@ impl Sidecar {
                 (Some(Wait::Sync), Some(master)) => self.redis.test_link(master).await,
                 _ => None,
             };
-            if let Some(what) = found.as_ref().filter(|_| found != *cause) {
+            if let Some(what) = found.as_deref().filter(|_| found != *cause) {
                 tracing::error!(event = "cluster_blocked", what, "the sidecar needs a person");
             }
             (*since, *cause) = (Instant::now(), found);
@@ -261,49 +267,47 @@ impl Sidecar {
     }
 
     /// Adds the problems and notes that no rule knows, and logs the new ones.
-    async fn add_warnings(&mut self, report: &mut Report, shards_error: Option<String>) {
-        let login = self.redis.check_login(&report.redis).await.map(str::to_owned);
+    async fn add_warnings(&mut self, report: &mut Report, shards_error: Option<Problem>) {
+        let login = self.redis.check_login(&report.redis).await;
         let unsafe_settings = match report.server() {
             Some(_) => self.redis.check_unsafe_settings().await,
             None => Vec::new(),
         };
         let master = report.server().filter(|it| it.open && it.table.myself.has_slots());
-        let refusal = master.and_then(|it| it.refusal).map(|it| it.to_string());
+        let refusal = master.and_then(|it| it.refusal).map(Refusal::problem);
         let (expiring, credentials): (Vec<_>, Vec<_>) =
             self.redis.credential_problems().partition(|it| it.code == Code::CertificateEnds);
         let users = self.users.as_ref().and_then(UserSync::problem);
         let volume = self.redis.volume();
-        let files = users
+        let files: Vec<Problem> = users
             .into_iter()
             .chain(credentials)
             .chain(self.peers.secret_problem())
-            .map(String::from)
-            .chain(shards_error);
-        let files: Vec<String> = files.chain(volume.and_then(LocalVolume::problem)).collect();
-        let settings: Vec<String> =
+            .chain(shards_error)
+            .chain(volume.and_then(|it| it.problem(&report.member)))
+            .collect();
+        let settings: Vec<Problem> =
             refusal.into_iter().chain(login).chain(unsafe_settings).collect();
-        let notes = expiring
+        let notes: Vec<Problem> = expiring
             .into_iter()
-            .map(String::from)
             .chain(volume.and_then(LocalVolume::note))
-            .chain(self.redis.missing_rights());
-        report.notes = notes.collect();
-        for what in settings.iter().chain(&report.notes).filter(|it| !self.logged.contains(it)) {
-            tracing::warn!(event = "setting_warning", what, "a setting needs attention");
+            .chain(self.redis.missing_rights())
+            .collect();
+        for what in settings.iter().chain(&notes).filter(|it| !self.logged.contains(it)) {
+            tracing::warn!(event = "setting_warning", what = &**what, "a setting needs attention");
         }
         for what in files.iter().filter(|it| !self.logged.contains(it)) {
-            tracing::warn!(event = "cluster_file_unusable", what, "cannot use a file");
+            tracing::warn!(event = "cluster_file_unusable", what = &**what, "cannot use a file");
         }
-        let problems = [settings, files].concat();
-        report.warning = (!problems.is_empty()).then(|| problems.join("; "));
-        self.logged = [problems, report.notes.clone()].concat();
-        report.notes.extend(self.last_data_loss.clone());
+        settings.iter().chain(&files).for_each(|problem| report.add_problem(problem));
+        notes.iter().chain(&self.last_data_loss).for_each(|note| report.add_note(note));
+        self.logged = [settings, files, notes].concat();
     }
 
     fn count_data_loss(&mut self, what: &str) {
         self.counters.data_losses += 1;
         let (shard, time) = (self.settings.shard, timestamp_now());
-        self.last_data_loss = Some(format!("shard {shard} has lost data at {time}: {what}"));
+        self.last_data_loss = Some(Problem::new(Code::ClusterDataLost, &[&shard, &time, &what]));
         tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
     }
 
@@ -364,7 +368,7 @@ fn watch_shards(settings: &NodeSettings) -> watch::Receiver<ShardCount> {
     if let Some(path) = settings.shards_file.clone() {
         let apply = |(shards, error): &mut ShardCount, read: Result<Shard, String>| {
             *shards = *read.as_ref().unwrap_or(shards);
-            *error = read.err().map(|it| format!("--shards-file: {it}; {shards} stays in force"));
+            *error = read.err().map(|it| Problem::new(Code::ClusterShardsFile, &[&it, shards]));
             true
         };
         let read = move || read_shards_file(&path);

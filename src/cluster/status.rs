@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
+use hive_status::Diagnosis;
+use hive_status::problem::{Code, Problem, sort_by_cause};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
 use crate::master_change::MasterChange;
 use crate::master_history::Configuration;
-use crate::peers::{FetchError, Survey};
+use crate::peers::{FetchError, Survey, known_to};
+use crate::problems::{Findings, reported_by};
 use crate::report::{RedisState, Report, Server};
 use crate::rules::misplaced_slots;
 use crate::slots::{SLOT_COUNT, Slots};
@@ -29,6 +32,9 @@ pub struct ClusterStatus {
     /// Risks and past losses. They leave the cluster healthy.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The problems and then the warnings, in the same order, with explanations.
+    #[serde(default)]
+    pub diagnosis: Vec<Diagnosis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,13 +111,21 @@ impl ShardStatus {
         self.nodes.iter().find(|node| node.state == NodeState::Master)
     }
 
-    fn copies(&self) -> usize {
+    pub(crate) fn copies(&self) -> usize {
         self.nodes.iter().filter(|node| node.is_in_service()).count()
     }
 }
 
 impl ClusterStatus {
-    pub(crate) fn new(me: &Report, nodes_per_shard: usize, survey: &Survey) -> ClusterStatus {
+    /// The status that the node `me` shows if only the sidecars of `others` answer.
+    pub fn from_reports(me: &Report, nodes_per_shard: usize, others: &[&Report]) -> ClusterStatus {
+        let mut survey: Survey = known_to(me).map(|ip| (ip, Err(FetchError::NoAnswer))).collect();
+        survey.extend(others.iter().chain([&me]).map(|it| (it.ip, Ok((*it).clone()))));
+        ClusterStatus::new(me, nodes_per_shard, &survey)
+    }
+
+    /// `survey` includes the report `me`.
+    pub fn new(me: &Report, nodes_per_shard: usize, survey: &Survey) -> ClusterStatus {
         let mut reports: Vec<&Report> = survey.values().flatten().collect();
         reports.sort_by_key(|report| &report.member);
         let servers = || reports.iter().filter_map(|report| report.server());
@@ -163,15 +177,18 @@ impl ClusterStatus {
             shards: numbers.into_iter().map(shard_status).collect(),
             problems: Vec::new(),
             warnings: Vec::new(),
+            diagnosis: Vec::new(),
         };
-        status.problems = status.find_problems(nodes_per_shard, &reports, survey);
+        let findings = Findings { status: &status, me, nodes_per_shard, reports: &reports, survey };
+        let problems = sort_by_cause(findings.problems());
         let is_resizing =
             reports.iter().any(|it| it.server().is_some() && Configuration::of(it).is_none());
-        let notes = reports.iter().flat_map(|report| {
-            report.notes.iter().map(|note| format!("{}: {note}", report.member))
-        });
-        status.warnings =
-            notes.chain(status.find_fatal_machines(nodes_per_shard, is_resizing)).collect();
+        let notes = reports.iter().flat_map(|report| reported_by(report, true));
+        let machines = status.find_fatal_machines(nodes_per_shard, is_resizing);
+        let warnings = sort_by_cause(notes.chain(machines).collect());
+        status.problems = problems.iter().map(|it| it.problem.to_string()).collect();
+        status.warnings = warnings.iter().map(|it| it.problem.to_string()).collect();
+        status.diagnosis = problems.iter().chain(&warnings).map(Diagnosis::from).collect();
         status
     }
 
@@ -180,7 +197,7 @@ impl ClusterStatus {
     }
 
     /// The machines whose death would cost more than a failover, each with the reason.
-    fn find_fatal_machines(&self, nodes_per_shard: usize, is_resizing: bool) -> Vec<String> {
+    fn find_fatal_machines(&self, nodes_per_shard: usize, is_resizing: bool) -> Vec<Problem> {
         let shards: Vec<_> = self.shards.iter().filter(|shard| shard.slots > 0).collect();
         let members = usize::from(self.wanted_shards) * nodes_per_shard;
         let machines: BTreeSet<&str> = self.nodes().map(|node| node.machine.as_str()).collect();
@@ -204,7 +221,7 @@ impl ClusterStatus {
             } else {
                 format!("shard {}: it has all its copies", shards.iter().find(is_alone)?.shard)
             };
-            Some(format!("the death of the machine {machine} would stop {reason}"))
+            Some(Problem::new(Code::ClusterSameMachine, &[&machine, &reason]))
         };
         machines
             .into_iter()
@@ -248,38 +265,6 @@ impl ClusterStatus {
                 last.name, shard.shard
             ))
         })
-    }
-
-    fn find_problems(&self, wanted: usize, reports: &[&Report], survey: &Survey) -> Vec<String> {
-        let mut problems = Vec::from_iter(find_missing_majority(reports));
-        for shard in self.shards.iter().filter(|it| it.shard < self.wanted_shards || it.slots > 0) {
-            let (number, copies) = (shard.shard, shard.copies());
-            if number >= self.wanted_shards && shard.nodes.is_empty() {
-                problems.push(format!(
-                    "shard {number} still has {} slots, but no nodes: start them (drainingShards) \
-                     until the slots have moved",
-                    shard.slots
-                ));
-            } else if copies < wanted {
-                problems.push(format!("shard {number} has {copies} of {wanted} copies in service"));
-            }
-        }
-        problems.extend(find_different_libraries(reports));
-        // An address that does not answer is only a problem if its shard lacks a copy.
-        for (ip, error) in survey.iter().filter_map(|(ip, it)| Some((ip, it.as_ref().err()?))) {
-            // `dev` forwards the port of a dead node to one that also answers at its own address.
-            let is_forwarded = matches!(error, FetchError::OtherAddress(own) if survey.get(own).is_some_and(Result::is_ok));
-            if *error != FetchError::NoAnswer && !is_forwarded && !problems.is_empty() {
-                problems.push(format!("the sidecar at {ip} {error}"));
-            }
-        }
-        for report in reports {
-            let other_count = (report.shards != self.wanted_shards)
-                .then(|| format!("wants {} shards, not {}", report.shards, self.wanted_shards));
-            let texts = [&report.waiting, &report.warning, &other_count].into_iter().flatten();
-            problems.extend(texts.map(|text| format!("{}: {text}", report.member)));
-        }
-        problems
     }
 
     pub fn is_healthy(&self) -> bool {
@@ -331,36 +316,6 @@ impl ClusterStatus {
         let heading = ["shard", "writes", "slots", "keys", "master", "others"].map(String::from);
         std::iter::once(heading).chain(self.shards.iter().map(row)).collect()
     }
-}
-
-/// The cause of an outage of all slots, if no node that answers has a majority.
-fn find_missing_majority(reports: &[&Report]) -> Option<String> {
-    let count_masters = |server: &Server| {
-        let masters = || server.table.nodes().filter(|node| node.has_slots());
-        (masters().filter(|node| node.is_suspected()).count(), masters().count())
-    };
-    let counts = reports.iter().filter_map(|report| report.server()).map(count_masters);
-    let (silent, all) = counts.filter(|(_, all)| *all > 0).min()?;
-    (silent * 2 >= all).then(|| {
-        format!(
-            "{silent} of {all} masters are silent, and without a majority no master takes writes"
-        )
-    })
-}
-
-/// `FCALL` then works for some keys only.
-fn find_different_libraries(reports: &[&Report]) -> Option<String> {
-    let mut masters = reports.iter().filter_map(|report| {
-        let server = report.server().filter(|it| it.open && it.table.myself.has_slots())?;
-        Some((&report.member, server.libraries.as_ref()?))
-    });
-    let (first, wanted) = masters.next()?;
-    let (other, found) = masters.find(|(_, libraries)| *libraries != wanted)?;
-    let name = wanted.keys().chain(found.keys()).find(|it| wanted.get(*it) != found.get(*it))?;
-    Some(format!(
-        "the masters {first} and {other} differ in the library {name}: run FUNCTION LOAD REPLACE, \
-         or FUNCTION DELETE, on all masters"
-    ))
 }
 
 impl fmt::Display for ClusterStatus {
@@ -423,6 +378,7 @@ mod tests {
                 }],
                 problems: Vec::new(),
                 warnings: Vec::new(),
+                diagnosis: Vec::new(),
             };
             assert_eq!(
                 status.find_rollout_obstacle(nodes_after).is_some(),

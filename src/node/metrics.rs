@@ -330,6 +330,7 @@ mod tests {
             text: String::new(),
             means: String::new(),
             advice: String::new(),
+            manual: None,
             cause: None,
             nodes: Vec::new(),
         }];

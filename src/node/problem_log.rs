@@ -91,6 +91,7 @@ mod tests {
                 text: format!("{hosts:?}"),
                 means: String::new(),
                 advice: String::new(),
+                manual: None,
                 cause: None,
                 nodes: hosts.iter().map(|host| IpAddr::from([127, 0, 0, *host])).collect(),
             });

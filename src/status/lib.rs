@@ -8,6 +8,7 @@
 pub mod admin;
 mod awaited_disks;
 pub mod chart_history;
+mod cluster_problems;
 pub mod hive_problems;
 pub mod journal;
 pub mod metrics;

@@ -9,6 +9,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_problems::with_cluster_problems;
+
 /// A problem that exists now. It dereferences to its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -16,6 +18,8 @@ pub struct Problem {
     /// The nodes that have the problem; empty if it concerns the whole hive.
     pub nodes: Vec<IpAddr>,
     text: String,
+    /// What replaces `POD` in the advice.
+    pod: Option<String>,
 }
 
 impl Problem {
@@ -31,7 +35,18 @@ impl Problem {
             }
             text += literal;
         }
-        Problem { code, nodes: Vec::new(), text }
+        Problem::with_text(code, text)
+    }
+
+    /// A problem whose message has been made elsewhere.
+    pub fn with_text(code: Code, text: String) -> Problem {
+        Problem { code, nodes: Vec::new(), text, pod: None }
+    }
+
+    /// Names the pod in the commands of the advice.
+    #[must_use]
+    pub fn with_pod(self, pod: &str) -> Problem {
+        Problem { pod: Some(pod.to_owned()), ..self }
     }
 
     /// Sets the nodes that have the problem.
@@ -135,13 +150,14 @@ pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
         index
     };
     let root_causes: Vec<usize> = (0..problems.len()).map(root_cause).collect();
+    let rank = |code: Code| (code.entry().severity, code);
     let most_severe = |group: usize| {
         let members =
             problems.iter().zip(&root_causes).filter(|(_, root_cause)| **root_cause == group);
-        members.map(|(problem, _)| problem.code).min()
+        members.map(|(problem, _)| rank(problem.code)).min()
     };
     let sort_key = |index: usize, root_cause: usize, code: Code| {
-        (most_severe(root_cause), root_cause, index != root_cause, code, index)
+        (most_severe(root_cause), root_cause, index != root_cause, rank(code), index)
     };
     let mut diagnosed: Vec<_> = problems
         .iter()
@@ -182,6 +198,9 @@ pub struct Diagnosis {
     pub means: String,
     /// What the operator should do.
     pub advice: String,
+    /// The page and section of the manual with more about the problem, if there is one.
+    #[serde(default)]
+    pub manual: Option<String>,
     /// The `code` of the problem that caused this one, if any.
     pub cause: Option<String>,
     /// The nodes with this problem; empty if it concerns the whole hive.
@@ -196,7 +215,8 @@ impl From<&DiagnosedProblem> for Diagnosis {
             level: entry.severity.as_str().to_owned(),
             text: diagnosed.problem.to_string(),
             means: entry.meaning.to_owned(),
-            advice: entry.advice.to_owned(),
+            advice: entry.advice.replace("POD", diagnosed.problem.pod.as_deref().unwrap_or("POD")),
+            manual: (!entry.docs_link.is_empty()).then(|| format!("docs/{}", entry.docs_link)),
             cause: diagnosed.cause.map(|cause| cause.entry().id.to_owned()),
             nodes: diagnosed.problem.nodes.clone(),
         }
@@ -219,7 +239,7 @@ macro_rules! problems {
         $(see $see:literal)?
         $(because $($cause:ident)+)?
     ;)+) => {
-        /// A kind of problem. Later ones are less severe.
+        /// A kind of problem. Among those of one severity, the earlier one is shown first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {
             $(#[doc = $says] $code,)+
@@ -243,7 +263,7 @@ macro_rules! problems {
                 }
             }
 
-            /// The whole table, the most severe problem first.
+            /// The whole table: the rows of a hive, and then those that only a cluster has.
             pub fn entries() -> &'static [ProblemInfo] {
                 ENTRIES
             }
@@ -253,7 +273,7 @@ macro_rules! problems {
 
 // The most severe problem comes first, because the position in this table is its rank. Texts have
 // no full stop at their end.
-problems! {
+with_cluster_problems! {
     // Outages: clients cannot write here.
 
     NoLeader "no-leader" Outage
@@ -440,12 +460,12 @@ problems! {
         because DiskFull DiskFails;
     DataNotLoaded "data-not-loaded" Risk
         says "the volume has data that Redis does not load: {}. Redis only loads the AOF in {}"
-        means "no record shows that this AOF has the data of the hive, so the node does not use its Redis. After a total outage the hive waits"
+        means "those files may have newer data than the AOF, so this Redis does not become master. After a total outage the hive, or the shard of a cluster, waits"
         advice "move files that you do not need into `rescued/` on the volume. To begin with them instead, see the page"
         see "operate/volumes.md#begin-with-existing-files";
     LoadIncomplete "load-incomplete" Risk
         says "Redis has skipped commands of its AOF, and its log names them: this copy does not become master while {} exists"
-        means "the files are rescued. The node follows a running master, but after a total outage the hive waits"
+        means "the files are rescued. The node follows a running master, but after a total outage the hive, or the shard of a cluster, waits"
         advice "give the user `default` the rights `~* &* +@all`, or Redis its former `databases`, and restart Redis. To continue without those writes, delete that file"
         see "operate/volumes.md#faults-of-disks"
         because ReplayDenied;
@@ -457,13 +477,14 @@ problems! {
         because CopyFormat CopyEnds ResyncFails;
     ReplayDenied "replay-denied" Risk
         says "after a restart Redis skips the transactions and scripts in its AOF, because the user `default` may not write everything: {}"
-        means "Redis replays them with the rights of that user, even if it is off. A node with a new volume does not use its Redis, and after a total outage the hive waits until that line is changed"
+        means "Redis replays them with the rights of that user, even if it is off. After a total outage the hive, or the shard of a cluster, waits until that line is changed. In a hive, a node with a new volume does not use its Redis"
         advice "change that line on every Redis, and restart one after another. Give clients with fewer rights a user of their own"
         see "operate/volumes.md#faults-of-disks";
     UnsafeSetting "unsafe-setting" Risk
         says "Redis has `{} {}`, so {}: set `{} {}`"
         means "acknowledged writes can be lost that the mode promises to keep"
-        advice "run `CONFIG SET` on every Redis, and change its configuration";
+        advice "run `CONFIG SET` on every Redis, and change its configuration"
+        see "reference/redis.md#the-start-script";
     MetadataRefused "metadata-refused" Risk
         says "Redis refused CONFIG SET cluster-announce-hostname, in which the node keeps the rank of its copy: {}"
         means "if the sidecar restarts, an older but larger copy can win against this one, also if `WAIT` has confirmed its writes"
@@ -528,7 +549,7 @@ problems! {
         see "reference/redis.md#the-redis-user-of-the-hive";
     UsersMissing "users-missing" Risk
         says "this Redis lacks users, because --users-file has an error: {}"
-        means "this Redis is new, and has only the users of the good lines. While another node can take its place, this node is not ready and does not become master"
+        means "this Redis is new, and has only the users of the good lines. In a hive, while another node can take its place, this node is not ready and does not become master"
         advice "correct that line, or the value `users` or the Secret that it comes from"
         see "connect/users.md#if-a-rule-is-wrong";
     RedisSilent "redis-silent" Risk
@@ -598,6 +619,7 @@ problems! {
         says "the last rewrite of the AOF of {} failed"
         means "the AOF grows until a rewrite succeeds, and Redis retries less and less often"
         advice "remove the cause that the log of Redis names, such as too little memory or disk space; then run `BGREWRITEAOF` on that Redis"
+        see "operate/volumes.md#faults-of-disks"
         because DiskFull DiskFails;
     DiskSlow "disk-slow" Risk
         says "the disk of {} takes more than a second to store the AOF"
@@ -781,7 +803,8 @@ problems! {
     FileUnusable "file-unusable" Notice
         says "{}: {}; the previous content stays in use"
         means "a file with passwords or certificates cannot be read, is empty, or its parts do not match"
-        advice "correct the file, or the Secret that it comes from; nothing is lost";
+        advice "correct the file, or the Secret that it comes from; nothing is lost"
+        see "operate/rotation.md";
     NewLoginRefused "new-login-refused" Notice
         says "The Redis at {} does not accept the new content of --redis-password-file or --redis-cert ({}): the previous content is still used"
         means "the files have a new password or certificate that this Redis does not accept yet"
@@ -818,7 +841,8 @@ problems! {
     SecretFile "secret-file" Notice
         says "--secret-file: {}; the previous secrets stay in force"
         means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
-        advice "correct the file, or the Secret that it comes from; nothing is lost";
+        advice "correct the file, or the Secret that it comes from; nothing is lost"
+        see "operate/rotation.md#a-new-secret-of-the-nodes";
     SecretFileElsewhere "secret-file-elsewhere" Notice
         says "the --secret-file of {} cannot be used; the previous secrets stay in force"
         means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
@@ -892,11 +916,10 @@ mod tests {
         }
     }
 
-    /// [`sort_by_cause`] uses the position in the table as the rank.
     #[test]
     fn the_list_is_ordered_by_severity() {
-        let severities = Code::entries().iter().map(|entry| entry.severity);
-        assert!(severities.is_sorted());
+        let rank = |entry: &ProblemInfo| (!entry.code.occurs_in_hive(), entry.severity);
+        assert!(Code::entries().iter().map(rank).is_sorted());
     }
 
     #[test]
@@ -966,10 +989,8 @@ mod tests {
             &[&[(WritesUnconfirmed, &[]), (Paused, &[]), (DiskSlow, &[1])]],
         ];
         for case in cases.map(<[_]>::concat) {
-            let problems = case.iter().map(|(code, hosts)| Problem {
-                code: *code,
-                nodes: hosts.iter().copied().map(node).collect(),
-                text: String::new(),
+            let problems = case.iter().map(|(code, hosts)| {
+                Problem::with_text(*code, String::new()).with_nodes(hosts.iter().copied().map(node))
             });
             let first = sort_by_cause(problems.collect()).remove(0).problem.code;
             assert_eq!(Some(first), case.last().map(|(code, _)| *code), "{case:?}");

@@ -111,11 +111,14 @@ fn only_a_rule_for_exactly_the_user_default_replaces_its_password() {
 
 #[test]
 fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_them() {
-    const PROBLEM: &str = "Redis accepts clients without a login";
+    const PROBLEM: &str = "accepts clients without a login";
     let (dir, setting) = (temp_dir(), "user default on nopass ~* &* +@all");
     let Some(mut cluster) = start_node_with_password(&dir, setting) else { return };
     let (_, output) = cluster.run(0, &["cluster", "check"]);
-    assert!(output.starts_with(&format!("BAD   redis    {PROBLEM}")), "{output}");
+    assert!(
+        output.starts_with("BAD   redis    the Redis at") && output.contains(PROBLEM),
+        "{output}"
+    );
 
     cluster.start_all();
     let (nodes, is_reported) = (cluster.nodes.len(), |it: &&String| it.contains(PROBLEM));
@@ -124,7 +127,7 @@ fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_t
         status.writable_slots == SLOT_COUNT && counts == [nodes; 2]
     });
     let (code, output) = cluster.run(0, &["status"]);
-    assert!(code == 1 && output.contains(&format!("problem: shard0-0: {PROBLEM}")), "{output}");
+    assert!(code == 1 && output.contains("shard0-0: the Redis at"), "{output}");
     assert!(cluster.log(0, "hive.log").contains(PROBLEM));
 
     for node in cluster.all() {

@@ -13,6 +13,7 @@ use hive_cluster::status::{ClusterStatus, NodeState};
 use hive_cluster::table::Table;
 use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
+use hive_status::problem::Code;
 use hive_test_support::chaos::disk::Disk;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::node_logs::check_logs;
@@ -290,6 +291,14 @@ impl Cluster {
     #[track_caller]
     pub fn wait_for_problem(&mut self, text: &str) -> ClusterStatus {
         self.wait_for(text, |status| status.problems.iter().any(|it| it.contains(text)))
+    }
+
+    /// Waits for a problem or a warning with this code, whose message has this text.
+    pub fn wait_for_code(&mut self, code: Code, text: &str) -> ClusterStatus {
+        let id = code.entry().id;
+        self.wait_for(&format!("[{id}] {text}"), |status| {
+            status.diagnosis.iter().any(|it| it.code == id && it.text.contains(text))
+        })
     }
 
     pub fn id(&self, node: usize) -> String {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::ClusterStatus;
+use hive_status::problem::Code;
 use hive_test_support::wait;
 
 use crate::audit::Audit;
@@ -131,7 +132,8 @@ fn status_names_a_machine_whose_death_stops_the_cluster_before_and_in_the_outage
     // Each node suspects the masters at a moment of its own.
     cluster.wait_for("the cause comes first", |status| {
         status.to_string().contains("waits for the silent ones (on a): too few other nodes")
-            && status.problems[0].starts_with("2 of 4 masters are silent")
+            && status.diagnosis[0].code == Code::ClusterPodMissing.entry().id
+            && status.problems[1].starts_with("2 of 4 masters are silent")
     });
     wait::holds_for("no replica takes over", NODE_TIMEOUT * 3, || {
         cluster.status().is_some_and(|it: ClusterStatus| it.writable_slots < SLOT_COUNT)

@@ -340,6 +340,7 @@ fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
         text: text.clone(),
         means: String::new(),
         advice: FALLBACK_ADVICE.to_owned(),
+        manual: None,
         cause: None,
         nodes: Vec::new(),
     });

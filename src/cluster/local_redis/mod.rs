@@ -30,7 +30,9 @@ use self::replies::{Fields, failure, list, text};
 use self::volume::LocalVolume;
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
-use crate::report::{Libraries, Link, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR};
+use crate::report::{
+    Libraries, Link, MigrationSide, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR,
+};
 use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
 use crate::slots::Slots;
@@ -44,10 +46,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_READ_INTERVAL: Duration = Duration::from_secs(10);
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const ENDPOINT_TYPE: &str = "cluster-preferred-endpoint-type";
+const IO_THREADS: &str = "io-threads";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
-const NO_LOGIN_WARNING: &str = "Redis accepts clients without a login, although it has a password: \
-    give the user `default` a password in the settings of Redis, or switch that user off";
 
 pub(crate) struct LocalRedis {
     settings: Arc<NodeSettings>,
@@ -63,8 +64,9 @@ pub(crate) struct LocalRedis {
     /// When the libraries were last read, their number then, and the result.
     libraries: Option<(Instant, u64, Option<Libraries>)>,
     has_aof: bool,
+    io_threads: u64,
     /// When the settings were last read, and their problems.
-    unsafe_settings: Option<(Instant, Vec<String>)>,
+    unsafe_settings: Option<(Instant, Vec<Problem>)>,
     /// `None` until the process has loaded its data.
     volume: Option<LocalVolume>,
     /// The slots of this node, and the offset at which they were first seen.
@@ -87,6 +89,7 @@ impl LocalRedis {
             election_timer: ElectionTimer::default(),
             libraries: None,
             has_aof: false,
+            io_threads: 1,
             unsafe_settings: None,
             volume: None,
             slots_since: None,
@@ -111,7 +114,7 @@ impl LocalRedis {
     }
 
     /// The settings with which Redis loses writes, as far as it answers.
-    pub async fn check_unsafe_settings(&mut self) -> Vec<String> {
+    pub async fn check_unsafe_settings(&mut self) -> Vec<Problem> {
         let is_due =
             self.unsafe_settings.as_ref().is_none_or(|(at, _)| at.elapsed() >= SLOW_READ_INTERVAL);
         if let Some(redis) = self.connection.as_ref().filter(|_| is_due) {
@@ -121,10 +124,10 @@ impl LocalRedis {
             let words = reply.ok().and_then(|it| list(it).ok()).unwrap_or_default();
             let values = words.chunks_exact(2).map(|it| (it[0].clone(), it[1].clone())).collect();
             let problems = setting_warnings(&values, Duration::MAX).into_iter().map(|(_, it)| it);
-            let texts = problems.filter(|it| it.code == Code::UnsafeSetting).map(String::from);
-            self.unsafe_settings = Some((Instant::now(), texts.collect()));
+            let problems = problems.filter(|it| it.code == Code::UnsafeSetting);
+            self.unsafe_settings = Some((Instant::now(), problems.collect()));
         }
-        self.unsafe_settings.as_ref().map(|(_, texts)| texts.clone()).unwrap_or_default()
+        self.unsafe_settings.as_ref().map(|(_, problems)| problems.clone()).unwrap_or_default()
     }
 
     /// The problems of the files with passwords and certificates.
@@ -168,10 +171,16 @@ impl LocalRedis {
     }
 
     /// The start script of 0.2.0 gives the sidecar's user too few rights.
-    pub fn missing_rights(&self) -> Option<String> {
-        self.election_timer.is_denied.then(|| {
-            format!("the sidecar lacks rights for its guards: {START_ADVICE} of this version")
-        })
+    pub fn missing_rights(&self) -> Option<Problem> {
+        self.election_timer.is_denied.then(|| Problem::new(Code::ClusterRightsMissing, &[]))
+    }
+
+    /// The likely cause of a batch that Valkey has ended. Its I/O threads send new writes while the
+    /// child process still sends the snapshot over the same connection, so the target reads garbage.
+    pub fn blame_io_threads(&self, server: &Server) -> Option<Problem> {
+        let error = server.batch_error.as_ref()?;
+        (self.io_threads > 1 && server.migration_starter == Some(MigrationSide::Source))
+            .then(|| Problem::new(Code::ClusterIoThreads, &[&self.io_threads, error]))
     }
 
     fn local_connector(&self, open: bool) -> Connector {
@@ -182,7 +191,7 @@ impl LocalRedis {
 
     /// Logs in at the master as the local Redis does, because only its log shows why it cannot.
     /// Returns the cause, if that fails too.
-    pub async fn test_link(&self, master: IpAddr) -> Option<String> {
+    pub async fn test_link(&self, master: IpAddr) -> Option<Problem> {
         let NodeSettings { cluster, shard, .. } = &*self.settings;
         let test = async {
             let reply = self.connection.as_ref()?.query(&["CONFIG", "GET", "masterauth"]).await;
@@ -191,16 +200,16 @@ impl LocalRedis {
                 self.access.with_login(cluster.name.replication_user(*shard), password.into());
             connector(SocketAddr::new(master, cluster.redis_port), &access).connect().await.err()
         };
-        match timeout(REPLY_TIMEOUT.get() / 2, test).await.ok()?? {
-            ConnectError::Failed(RedisReply::Denied(_)) => Some(format!(
-                "the master at {master} refuses the password with which this Redis replicates: \
-                 restart the pod that has started with another password file"
-            )),
+        let text = match timeout(REPLY_TIMEOUT.get() / 2, test).await.ok()?? {
+            ConnectError::Failed(RedisReply::Denied(_)) => format!(
+                "the master at {master} refuses the password with which this Redis replicates"
+            ),
             ConnectError::Failed(RedisReply::TlsRefused(error)) => {
-                Some(format!("TLS to the master at {master} fails: {error}"))
+                format!("TLS to the master at {master} fails: {error}")
             }
-            _ => None,
-        }
+            _ => return None,
+        };
+        Some(Problem::with_text(Code::ClusterLinkRefused, text))
     }
 
     pub async fn read(&mut self, shards: Shard) -> RedisState {
@@ -223,7 +232,7 @@ impl LocalRedis {
 
     /// The warning about a Redis that has a password and accepts clients without one. Redis counts
     /// each refused test as an error, so a Redis that refuses such clients is rarely tested again.
-    pub async fn check_login(&mut self, state: &RedisState) -> Option<&'static str> {
+    pub async fn check_login(&mut self, state: &RedisState) -> Option<Problem> {
         let RedisState::Running(server) = state else { return None };
         let now = Instant::now();
         if self.next_login_check.is_none_or(|due_at| now >= due_at) {
@@ -234,7 +243,7 @@ impl LocalRedis {
             self.next_login_check = Some(now + pause);
             self.needs_no_login = result.unwrap_or(self.needs_no_login);
         }
-        self.needs_no_login.then_some(NO_LOGIN_WARNING)
+        self.needs_no_login.then(|| Problem::new(Code::RedisOpen, &[&self.settings.advertise]))
     }
 
     fn disconnect(&mut self) {
@@ -250,7 +259,7 @@ impl LocalRedis {
         let (nodes, cluster, config, info) = tokio::join!(biased;
             redis.query(&["CLUSTER", "NODES"]),
             redis.query(&["CLUSTER", "INFO"]),
-            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS, ENDPOINT_TYPE]),
+            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS, ENDPOINT_TYPE, IO_THREADS]),
             redis.query(&["INFO", "server", "memory", "persistence", "replication", "keyspace"]),
         );
         let info = text(info)?;
@@ -266,6 +275,7 @@ impl LocalRedis {
         self.check_identity(&table)?;
         let (cluster, config) = (text(cluster)?, list(config)?);
         let (cluster, config) = (Fields::of_info(&cluster), Fields::of_config(&config));
+        self.io_threads = config.number(IO_THREADS).unwrap_or(1);
         let offset = info.number("master_repl_offset").unwrap_or(0);
         let since = self.slots_since.take().filter(|(slots, _)| *slots == table.myself.slots);
         let since = since.unwrap_or_else(|| (table.myself.slots.clone(), offset));

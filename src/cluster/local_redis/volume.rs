@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hive_redis::client::{Connector, RedisConnection};
 use hive_redis::{ShardRecord, ShardVolume, ShardVolumeState, VolumeStatus};
+use hive_status::problem::{Code, Problem};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -60,7 +61,7 @@ impl LocalVolume {
             return Some(());
         }
         let ShardVolumeState { record, withheld, .. } = self.state()?;
-        server.withheld = withheld;
+        server.withheld = withheld.map(String::from);
         server.record = record.map(|ShardRecord { epoch, term, replid, offset, was_master }| {
             Record { epoch, term, replid, offset, was_master }
         });
@@ -82,27 +83,20 @@ impl LocalVolume {
         self.state().map(|state| state.status).filter(|status| status.total_bytes > 0)
     }
 
-    pub fn problem(&self) -> Option<String> {
+    /// `member` is the name of this node.
+    pub fn problem(&self, member: &str) -> Option<Problem> {
         let state = self.state()?;
         let of_disk = self.status().and_then(|status| match status {
-            it if it.is_full() => {
-                Some("the volume has no room for the next rewrite of the AOF: enlarge it")
-            }
-            it if it.rewrite_fails => {
-                Some("the last rewrite of the AOF failed: the log of Redis has the reason")
-            }
+            it if it.is_full() => Some(Problem::new(Code::ClusterDiskFull, &[])),
+            it if it.rewrite_fails => Some(Problem::new(Code::RewriteFails, &[&member])),
             _ => None,
         });
-        state.withheld.or(of_disk.map(str::to_owned)).or(state.problem)
+        state.withheld.or(of_disk).or(state.problem)
     }
 
-    pub fn note(&self) -> Option<String> {
+    pub fn note(&self) -> Option<Problem> {
         let LocalVolume::Memory { unseen: Some(dir), .. } = self else { return None };
-        Some(format!(
-            "the sidecar does not see the volume of Redis in {}, so after an outage a worse copy \
-             may win: mount it there, or set --data-dir",
-            dir.display()
-        ))
+        Some(Problem::new(Code::ClusterVolumeUnseen, &[&dir.display()]))
     }
 }
 
@@ -114,9 +108,9 @@ pub(crate) async fn belongs_to(dir: &Path, id: NodeId) -> Option<bool> {
 }
 
 /// Why Redis does not start, if the start script has noted a reason.
-pub(crate) async fn start_failure(dir: &Path) -> Option<String> {
+pub(crate) async fn start_failure(dir: &Path) -> Option<Problem> {
     let dir = dir.to_owned();
-    on_disk(move || hive_redis::start_failure(&dir)).await?.map(String::from)
+    on_disk(move || hive_redis::start_failure(&dir)).await?
 }
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hive_status::problem::{Code, Problem};
+
 use crate::identity::{NodeId, Shard};
 use crate::report::{MigrationSide, Record, Redirects};
 use crate::slots::Slots;
@@ -293,4 +295,45 @@ pub enum Wait {
     BatchFailed(String),
     #[error("no slots move: {0}")]
     NoProgress(&'static str),
+}
+
+impl Wait {
+    /// The wait as `status` shows it.
+    pub fn problem(&self) -> Problem {
+        let code = match self {
+            Wait::RedisGone => Code::ClusterRedisGone,
+            Wait::RedisSilent => Code::ClusterRedisSilent,
+            Wait::RedisUnusable(_) => Code::ClusterRedisUnusable,
+            Wait::ForeignNode(_) => Code::ClusterForeignNode,
+            Wait::SlotsOwnedElsewhere => Code::ClusterStaysApart,
+            Wait::AllNodes => Code::ClusterWaitsForAll,
+            Wait::AllMembers(_) | Wait::VoteOrAllMembers => Code::ClusterWaitsForMember,
+            Wait::Withheld(_) => Code::ClusterDataWithheld,
+            Wait::NoMajority | Wait::NoTakeover(..) => Code::ClusterNoMajority,
+            Wait::Sync | Wait::Behind => Code::ClusterReplicaBehind,
+            Wait::Vote | Wait::HalfSilent(_) => Code::ClusterFailover,
+            Wait::MasterUnreachable => Code::ClusterMasterUnreachable,
+            Wait::ServerTooOld => Code::ClusterResizeUnsupported,
+            Wait::MarkedSlot(_) => Code::ClusterMarkedSlot,
+            Wait::NoRoom { .. } => Code::ClusterNoRoom,
+            Wait::BatchFailed(_) => Code::ClusterBatchFails,
+            Wait::ShardIncomplete(_) | Wait::Libraries(_) | Wait::NoProgress(_) => {
+                Code::ClusterResizeWaits
+            }
+            Wait::RedisLoading
+            | Wait::UnknownOwners
+            | Wait::Hostnames(_)
+            | Wait::StaleDns
+            | Wait::WrongEpoch
+            | Wait::Meeting
+            | Wait::RunningCopy(_)
+            | Wait::BetterCopy(_)
+            | Wait::SlotsDisputed
+            | Wait::FormerMaster
+            | Wait::AboutToClaim(_)
+            | Wait::UnknownToMasters
+            | Wait::Switchover(_) => Code::ClusterShortWait,
+        };
+        Problem::with_text(code, self.to_string())
+    }
 }

@@ -46,8 +46,8 @@ pub struct ShardRecord {
 pub struct ShardVolumeState {
     pub record: Option<ShardRecord>,
     /// Why the copy must not become the master: the volume may have more than Redis has loaded.
-    pub withheld: Option<String>,
-    pub problem: Option<String>,
+    pub withheld: Option<Problem>,
+    pub problem: Option<Problem>,
     pub status: VolumeStatus,
 }
 
@@ -122,7 +122,7 @@ impl ShardVolumeTask {
     ) {
         while let Err(reason) = self.open().await {
             if let NotDone::Failed(reason) = reason {
-                let problem = Some(format!("the sidecar cannot use the volume: {reason}"));
+                let problem = Some(Problem::new(Code::ClusterVolumeUnusable, &[&"use", &reason]));
                 // Taking a record that cannot be read for none would let an older disk win.
                 let has_record = self.dir.join(record_file::FILE_NAME).exists();
                 let withheld = problem.clone().filter(|_| has_record && self.stored_keys.is_some());
@@ -143,7 +143,7 @@ impl ShardVolumeTask {
             let denied =
                 self.replay_cure.as_ref().map(|it| Problem::new(Code::ReplayDenied, &[it]));
             let state = self.state.clone();
-            let problem = state.problem.or_else(|| denied.as_ref().map(with_advice));
+            let problem = state.problem.or(denied);
             publisher.send_replace(Some(ShardVolumeState { problem, ..state }));
             if let Ok(Ok(())) = timeout(VOLUME_INSPECTION_INTERVAL, orders.changed()).await {
                 let record = orders.borrow_and_update().clone();
@@ -193,7 +193,7 @@ impl ShardVolumeTask {
             };
             let stage =
                 self.volume.on_disk(move |disk| load.examine(&disk.data_dir, &run.aof)).await?;
-            self.state.withheld = stage.as_ref().err().map(with_advice);
+            self.state.withheld = stage.as_ref().err().cloned();
             if !matches!(stage, Ok(Stage::Incomplete(_))) {
                 return Ok(());
             }
@@ -203,7 +203,7 @@ impl ShardVolumeTask {
         let file = self.dir.join(INCOMPLETE);
         let problem = Problem::new(Code::LoadIncomplete, &[&file.display()]);
         let exists = self.volume.on_disk(move |_| file.try_exists()).await?;
-        self.state.withheld = exists.then(|| with_advice(&problem));
+        self.state.withheld = exists.then_some(problem);
         Ok(())
     }
 
@@ -213,7 +213,8 @@ impl ShardVolumeTask {
             Ok(()) => (self.state.record, self.state.problem) = (record, None),
             Err(NotDone::Postponed(_)) => return,
             Err(NotDone::Failed(reason)) => {
-                self.state.problem = Some(format!("the copy cannot be recorded: {reason}"));
+                self.state.problem =
+                    Some(Problem::new(Code::ClusterVolumeUnusable, &[&"update", &reason]));
                 return;
             }
         }
@@ -250,10 +251,6 @@ fn link_nodes_file(dir: &Path) -> io::Result<()> {
     fs::hard_link(&file, &draft)?;
     sync_path(&draft)?;
     fs::rename(&draft, &link)
-}
-
-fn with_advice(problem: &Problem) -> String {
-    format!("{problem}. What to do: {}", problem.code.entry().advice)
 }
 
 /// Why Redis does not start, if the start script has noted a reason, or had no room for one. Blocks.

@@ -225,6 +225,7 @@ impl World {
             waiting: None,
             warning: None,
             notes: Vec::new(),
+            problems: Vec::new(),
             master_change: None,
         };
         self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));
