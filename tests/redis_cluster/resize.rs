@@ -1,11 +1,12 @@
 //! Resizes that cannot go on, or must not, and reshards by hand.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hive_cluster::slots::slot_of;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait;
@@ -42,18 +43,30 @@ fn keys_in(slots: std::ops::Range<u16>) -> impl Iterator<Item = String> {
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_resize_with_io_threads_ends_after_pipelined_writes_and_leaves_no_rights() {
-    let Some(mut cluster) = resizable("io-threads 2") else { return };
-    let (master, has_ended) = (cluster.roles(0).0, AtomicBool::new(false));
-    let clients = [(); 8].map(|()| cluster.login.connect(cluster.addr(master)).unwrap());
+pub fn status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left() {
+    let Some((options, redis_server)) =
+        options_with_default_limits(&[]).zip(find_server("valkey-9.1"))
+    else {
+        return;
+    };
+    // The bug needs busy threads, and a snapshot that lasts until the target acknowledges.
+    let redis_conf = "io-threads 2\nio-threads-always-active yes".to_owned();
+    let mut cluster = Cluster::formed(LocalClusterOptions { redis_server, redis_conf, ..options });
+    let master = cluster.roles(0).0;
+    fill(&cluster, master, keys_in(4096..4352), 10);
+    cluster.query::<()>(master, &["CONFIG", "SET", "rdb-key-save-delay", "25000"]).unwrap();
+    let clients = [(); 4].map(|()| cluster.login.connect(cluster.addr(master)).unwrap());
     let mut pipeline = redis::pipe();
-    keys_in(4096..5462).take(200).for_each(|key| _ = pipeline.cmd("SET").arg(key).arg("1"));
+    let keys: Vec<String> = keys_in(4096..4352).skip(100).take(20).collect();
+    keys.iter().cycle().take(200).for_each(|key| _ = pipeline.cmd("SET").arg(key).arg("1"));
     std::thread::scope(|scope| {
+        // The writers end with this closure, also if it panics.
+        let is_running = Arc::new(());
         // The replies are redirects once the slots have moved.
         for mut client in clients {
-            let (pipeline, has_ended) = (&pipeline, &has_ended);
+            let (pipeline, is_running) = (&pipeline, Arc::downgrade(&is_running));
             scope.spawn(move || {
-                while !has_ended.load(Ordering::Relaxed) {
+                while is_running.strong_count() > 0 {
                     let _ = pipeline.exec(&mut client);
                 }
             });
@@ -61,16 +74,12 @@ fn a_resize_with_io_threads_ends_after_pipelined_writes_and_leaves_no_rights() {
         cluster.add_shard(3);
         cluster.set_shards(4).unwrap();
         cluster.start_all();
-        let has_moved =
-            |cluster: &mut Cluster| cluster.status().is_some_and(|it| it.shards[0].slots == 4096);
-        let _ = wait::try_within("the slots of shard 0 move", Duration::from_secs(25), || {
-            std::thread::sleep(Duration::from_millis(250));
-            has_moved(&mut cluster)
-        });
-        has_ended.store(true, Ordering::Relaxed);
+        cluster.wait_for_code(Code::ClusterIoThreads, "has `io-threads 2`");
+        cluster.query::<()>(master, &["CONFIG", "SET", "io-threads", "1"]).unwrap();
+        cluster.wait_for("the slots move under the writes", |it| it.shards[0].slots == 4096);
     });
     cluster.wait_until_complete();
-    cluster.assert_has(&keys_in(4096..5462).take(200).collect::<Vec<_>>());
+    cluster.assert_has(&keys);
     wait::until("each node has only its own replication user", || {
         let users = |node| cluster.query::<Vec<String>>(node, &["ACL", "USERS"]).unwrap();
         cluster
