@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use hive_cluster::decider::TURN;
-use hive_cluster::slots::{Slots, layout};
+use hive_cluster::slots::layout;
 use hive_test_support::rng::Rng;
 
+use super::disk::Storage;
 use super::redis::NODE_TIMEOUT;
-use super::world::{Partition, World};
-use super::{Fault, SECOND, run_seeds};
+use super::world::{Partition, SECOND, World};
+use super::{Fault, run_seeds};
 
 const MACHINES: usize = 3;
 
 impl World {
     /// Places the pods as the chart does: evenly, and the copies of a shard apart.
     fn on_three_machines(mut rng: Rng, shards: u16, nodes: usize) -> World {
-        let mut world = World::new(Rng::new(rng.next_u64()), shards, nodes, true);
+        let mut world = World::new(Rng::new(rng.next_u64()), shards, nodes, Storage::Everysec);
         let mut counts = [0; MACHINES];
         for shard in world.pods.chunks_mut(nodes) {
             let mut machines: Vec<_> =
@@ -32,7 +33,7 @@ impl World {
     }
 
     /// Runs until the masters are spread, and have been for two node timeouts.
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         let (mut owners, deadline) = (Vec::new(), self.now + 600 * SECOND);
         loop {
             self.run_for(2 * NODE_TIMEOUT + 2 * SECOND);
@@ -46,10 +47,6 @@ impl World {
 
     fn pods_on(&self, machine: usize) -> Vec<usize> {
         self.indexes().filter(|it| self.pods[*it].machine == machine).collect()
-    }
-
-    fn takes_all_writes(&self) -> bool {
-        self.writers().map(|(_, slots)| slots).collect::<Slots>() == Slots::all()
     }
 
     /// Cuts off a machine or any set of pods: in both directions, for packets or connections of one
@@ -108,7 +105,7 @@ fn any_one_of_three_machines_may_die() {
 /// The sidecars still have the number from before a third node joined each shard.
 #[test]
 fn neither_of_two_equal_sides_takes_over_while_the_shards_get_more_nodes() {
-    let mut world = World::new(Rng::new(1), 4, 3, true);
+    let mut world = World::new(Rng::new(1), 4, 3, Storage::Everysec);
     world.nodes_per_shard = 2;
     world.heal();
     world.settle();
@@ -138,7 +135,6 @@ fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
     world.pods[replica].redis.as_mut().expect("Redis").disk.current_epoch += 2;
     world.run_for(4 * NODE_TIMEOUT);
     let batch = &world.reachable(target).expect("Redis").me().slots - &layout(4)[0];
-    world.promised.retain(|key| !batch.contains(*key));
     world.partition = Partition::default();
     world.heal();
     assert_eq!((batch.len(), world.data_losses), (256, 1));
@@ -189,7 +185,6 @@ fn partition(seed: u64) -> usize {
     let takeovers = std::mem::take(&mut world.takeovers);
     (world.partition, world.partition_at_change) = (Partition::default(), None);
     world.pods.iter_mut().flat_map(|pod| &mut pod.sidecar).for_each(|it| it.stopping = false);
-    world.promised.clear();
     world.heal();
     takeovers
 }
@@ -197,7 +192,5 @@ fn partition(seed: u64) -> usize {
 #[test]
 fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
     run_seeds(|seed| _ = partition(seed), 10, &[11, 148, 2342]);
-    // Each of these fails without one of the conditions of the takeover.
-    let takeovers: usize = [37, 42, 103, 150].map(partition).iter().sum();
-    assert!(takeovers > 0);
+    assert!((0..20).any(|seed| partition(seed) > 0), "no partition has caused a takeover");
 }

@@ -3,11 +3,15 @@
 //! At every step at most one master takes writes for a slot. After the faults the cluster heals by
 //! itself, and has every acknowledged write, except those that the manual says a failover can lose.
 
+mod disk;
+mod history;
+mod lasting_states;
 mod machines;
+mod oracle;
 mod redis;
 mod world;
 
-use std::rc::Rc;
+use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use hive_cluster::report::{RedisState, Refusal};
@@ -15,11 +19,12 @@ use hive_cluster::rules::Action;
 use hive_cluster::slots::layout;
 use hive_cluster::table::Health;
 use hive_test_support::rng::Rng;
-use world::{MAX_REPLICA_AGE, World};
+
+use self::disk::{Aof, Storage};
+use self::redis::AofState;
+use self::world::{MAX_REPLICA_AGE, SECOND, World};
 
 use crate::harness::variable;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -50,45 +55,19 @@ impl World {
     /// Whether the shard keeps all its data in service without this pod.
     fn is_spare(&self, index: usize) -> bool {
         let others = self.others_of_shard(index);
-        others
-            .iter()
-            .filter_map(|it| self.reachable(*it))
-            .any(|it| it.open && it.old_aof.is_none() && (it.linked || it.me().has_slots()))
-    }
-
-    /// A replica that is not too old may take over, without the writes that it lacks.
-    fn excuse_unreplicated_writes(&mut self, index: usize) {
-        let Some(master) = self.pods[index].redis.as_ref().filter(|it| it.me().is_master()) else {
-            return;
-        };
-        for replica in
-            self.others_of_shard(index).iter().filter_map(|it| self.pods[*it].redis.as_ref())
-        {
-            if replica.synced_at.is_some_and(|at| self.now - at <= MAX_REPLICA_AGE + SECOND) {
-                master
-                    .disk
-                    .keys
-                    .difference(&replica.disk.keys)
-                    .for_each(|key| _ = self.promised.remove(key));
-            }
-        }
-    }
-
-    fn kill_pod(&mut self, index: usize) {
-        self.kill_redis(index);
-        let pod = &mut self.pods[index];
-        (pod.sidecar, pod.cut_off, pod.suspended) = (None, false, false);
-        self.pods[index].host = self.free_host();
+        others.iter().filter_map(|it| self.reachable(*it)).any(|it| {
+            it.open && it.aof == AofState::Appending && (it.source.is_some() || it.me().has_slots())
+        })
     }
 
     /// Applies a fault, unless it would destroy the last complete copy.
     fn apply(&mut self, fault: Fault, index: usize) {
         let is_allowed = match fault {
             Fault::RedisDies | Fault::PodMoves | Fault::PodStops => {
-                self.has_volumes || self.is_spare(index)
+                self.has_volumes() || self.is_spare(index)
             }
             Fault::PodLosesVolume => self.is_spare(index),
-            Fault::AllPodsMove => self.has_volumes,
+            Fault::AllPodsMove => self.has_volumes(),
             _ => true,
         };
         if !is_allowed {
@@ -96,26 +75,11 @@ impl World {
         }
         self.note(index, format!("==== {fault:?}"));
         match fault {
-            Fault::SidecarDies
-            | Fault::ReplicationIsBlocked
-            | Fault::AllPodsMove
-            | Fault::PodReturns => {}
-            _ => self.excuse_unreplicated_writes(index),
-        }
-        match fault {
             Fault::RedisDies => self.kill_redis(index),
-            Fault::SidecarDies => {
-                let pod = &mut self.pods[index];
-                pod.sidecar = None;
-                let in_memory = pod.redis.iter_mut().filter(|_| !self.has_volumes);
-                in_memory.for_each(|redis| redis.disk.record = None);
-            }
-            Fault::PodIsSuspended => self.pods[index].suspended = true,
+            Fault::SidecarDies => self.kill_sidecar(index),
+            Fault::PodIsSuspended => self.suspend(index),
             Fault::PodMoves => self.kill_pod(index),
-            Fault::PodLosesVolume => {
-                self.kill_pod(index);
-                self.pods[index].volume = None;
-            }
+            Fault::PodLosesVolume => self.lose_volume(index),
             Fault::PodIsCutOff => self.pods[index].cut_off = true,
             Fault::PodStops => self.stop(index),
             Fault::ReplicationIsBlocked => self.pods[index].replication_blocked = true,
@@ -132,7 +96,7 @@ impl World {
             self.step();
         }
         let may_stop = self.pods[index].sidecar.as_ref().is_some_and(|it| it.decision.may_stop);
-        if may_stop && (self.has_volumes || self.is_spare(index)) {
+        if may_stop && (self.has_volumes() || self.is_spare(index)) {
             self.kill_pod(index);
         }
     }
@@ -141,10 +105,10 @@ impl World {
 fn run(seed: u64) {
     use Fault::*;
     let mut rng = Rng::new(seed);
-    let (shards, nodes, has_volumes) =
-        (rng.pick(&[1, 2, 3, 3, 3]), rng.pick(&[2, 3]), rng.chance(2, 3));
-    println!("HIVE_SHARDING_SEED={seed}: {shards} shards of {nodes}, volumes: {has_volumes}");
-    let mut world = World::new(rng, shards, nodes, has_volumes);
+    let (shards, nodes) = (rng.pick(&[1, 2, 3, 3, 3]), rng.pick(&[2, 3]));
+    let storage = rng.pick(&[Storage::Memory, Storage::Everysec, Storage::Always]);
+    println!("HIVE_SHARDING_SEED={seed}: {shards} shards of {nodes}, {storage:?}");
+    let mut world = World::new(rng, shards, nodes, storage);
     for _ in world.indexes() {
         let index = world.rng.below(world.pods.len());
         world.start(index);
@@ -188,22 +152,25 @@ fn run(seed: u64) {
         }
         world.heal();
     }
-    let before = world.promised.len();
+    let before = world.history.acknowledged();
     world.run_for(5 * SECOND);
     world.heal();
-    assert!(world.promised.len() > before + 10, "the healed cluster takes no writes");
+    assert!(world.history.acknowledged() > before + 10, "the healed cluster takes no writes");
 }
 
 /// The seeds that have ever failed.
 const ONCE_FAILED: [u64; 1] = [1798562027];
 
 /// Runs the number of seeds that the variables ask for, divided by `cost`, and then `once_failed`.
-fn run_seeds(run: fn(u64), cost: u64, once_failed: &[u64]) {
+fn run_seeds(run: impl Fn(u64) + RefUnwindSafe, cost: u64, once_failed: &[u64]) {
     let first = variable("HIVE_SHARDING_SEED", 0);
     let seeds = first..first + variable("HIVE_SHARDING_SEEDS", 50).div_ceil(cost);
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
     let failed = seeds.chain(once_failed.iter().copied()).filter(fails);
-    assert_eq!(failed.take(3).collect::<Vec<_>>(), [0; 0]);
+    assert_eq!(
+        failed.take(variable("HIVE_SHARDING_FAILURES", 3) as usize).collect::<Vec<_>>(),
+        [0; 0]
+    );
 }
 
 #[test]
@@ -213,7 +180,7 @@ fn seeded_faults_lose_no_promised_write_and_the_cluster_heals() {
 
 #[test]
 fn shards_whose_masters_stop_together_switch_over_one_after_the_other() {
-    let mut world = World::new(Rng::new(1), 3, 2, false);
+    let mut world = World::new(Rng::new(1), 3, 2, Storage::Memory);
     world.heal();
     world.run_for(30 * SECOND);
     let masters = |world: &World| [0, 1, 2].map(|shard| world.master_of(shard).expect("a master"));
@@ -233,7 +200,7 @@ fn shards_whose_masters_stop_together_switch_over_one_after_the_other() {
 /// The successor at that address may have loaded an old backup, and must stay apart.
 #[test]
 fn the_last_report_of_a_replaced_pod_causes_no_meeting() {
-    let mut world = World::new(Rng::new(1), 3, 2, true);
+    let mut world = World::new(Rng::new(1), 3, 2, Storage::Everysec);
     world.heal();
     let [mut sidecar, replaced] = [2, 0].map(|it| world.pods[it].sidecar.take().unwrap());
     let (mut me, last_report) = ((*sidecar.reports[0]).clone(), &*replaced.reports[0]);
@@ -251,12 +218,12 @@ fn the_last_report_of_a_replaced_pod_causes_no_meeting() {
 /// Redis takes the slots of the keys that it loads, without a new epoch.
 #[test]
 fn masters_that_have_restored_all_their_slots_outrank_a_new_node() {
-    let mut world = World::new(Rng::new(1), 3, 2, true);
+    let mut world = World::new(Rng::new(1), 3, 2, Storage::Everysec);
     for (shard, slots) in layout(3).into_iter().enumerate() {
         world.start(2 * shard);
-        let disk = &mut world.pods[2 * shard].redis.as_mut().unwrap().disk;
-        disk.keys = Rc::new(slots.ranges().map(|(first, _)| first).collect());
-        disk.table.myself.slots = slots;
+        let redis = world.redis(2 * shard);
+        redis.keys = slots.ranges().map(|(first, _)| first).collect();
+        redis.disk.table.myself.slots = slots;
     }
     world.heal();
     let epoch = |shard| world.reachable(world.master_of(shard).unwrap()).unwrap().me().epoch;
@@ -264,8 +231,8 @@ fn masters_that_have_restored_all_their_slots_outrank_a_new_node() {
 }
 
 /// Three shards of two nodes that have run for a while, and the master and replica of shard 0.
-fn calm_world(has_volumes: bool) -> (World, usize, usize) {
-    let mut world = World::new(Rng::new(1), 3, 2, has_volumes);
+fn calm_world(storage: Storage) -> (World, usize, usize) {
+    let mut world = World::new(Rng::new(1), 3, 2, storage);
     world.heal();
     world.run_for(20 * SECOND);
     let master = world.master_of(0).expect("a master");
@@ -280,32 +247,28 @@ const ABSENCES: [(Fault, Duration); 3] = [
     (Fault::PodIsSuspended, MAX_REPLICA_AGE.saturating_add(SECOND)),
 ];
 
-/// No write is excused here.
 #[test]
 fn an_old_replica_never_replaces_the_newer_disk_of_its_master() {
     for (absence, duration) in ABSENCES {
-        let (mut world, master, replica) = calm_world(true);
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
         world.apply(absence, replica);
         world.run_for(duration);
-        let promised = world.promised.clone();
         world.kill_pod(master);
         world.bring_back(replica);
         world.run_for(30 * SECOND);
         world.check(world.master_of(0).is_none(), &format!("{absence:?}: the replica was elected"));
-        world.promised.extend(promised);
         world.heal();
-        assert_eq!(world.data_losses, 0);
+        assert_eq!((world.history.losses, world.data_losses), (0, 0));
     }
 }
 
 #[test]
 fn a_takeover_by_a_copy_that_is_not_current_counts_as_a_loss() {
     for (absence, duration) in ABSENCES.into_iter().chain([(Fault::PodReturns, SECOND)]) {
-        let (mut world, master, replica) = calm_world(false);
+        let (mut world, master, replica) = calm_world(Storage::Memory);
         world.apply(absence, replica);
         world.run_for(duration);
         world.kill_pod(master);
-        world.promised.clear();
         world.heal();
         world.step();
         let is_loss = !matches!(absence, Fault::PodReturns);
@@ -315,11 +278,11 @@ fn a_takeover_by_a_copy_that_is_not_current_counts_as_a_loss() {
 
 #[test]
 fn a_shard_that_was_emptied_stays_empty() {
-    let (mut world, master, replica) = calm_world(true);
+    let (mut world, master, replica) = calm_world(Storage::Everysec);
     world.kill_pod(replica);
     world.kill_pod(master);
-    world.pods[master].volume.as_mut().expect("a volume").keys = Rc::default();
-    world.promised.clear();
+    world.pods[master].volume.as_mut().expect("a volume").written = Aof::default();
+    world.history.forget_writes();
     world.heal();
     assert_eq!((world.master_of(0), world.data_losses), (Some(master), 0));
 }
@@ -327,7 +290,7 @@ fn a_shard_that_was_emptied_stays_empty() {
 #[test]
 fn a_replica_outranks_an_earlier_snapshot_of_its_master() {
     for reopenings in 0..2 {
-        let (mut world, master, replica) = calm_world(true);
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
         let snapshot = world.pods[master].redis.as_ref().expect("Redis").disk.clone();
         for _ in 0..reopenings {
             world.apply(Fault::AllPodsMove, 0);
@@ -335,6 +298,7 @@ fn a_replica_outranks_an_earlier_snapshot_of_its_master() {
         }
         world.run_for(5 * SECOND);
         world.apply(Fault::AllPodsMove, 0);
+        world.lose_volume(master);
         world.pods[master].volume = Some(snapshot);
         world.heal();
         assert_eq!(world.master_of(0), Some(replica));
@@ -346,13 +310,13 @@ fn a_replica_outranks_an_earlier_snapshot_of_its_master() {
 #[test]
 fn tables_that_have_met_another_node_at_an_address_are_repaired() {
     for (stranger, has_failover) in (0..6).flat_map(|it| [(it, false), (it, true)]) {
-        let (mut world, master, replica) = calm_world(true);
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
         let witness = world.master_of(1).expect("a master");
         let (host, witness) = (world.pods[master].host, world.others_of_shard(witness)[0]);
         if [master, witness].contains(&stranger) {
             continue;
         }
-        world.pods[witness].suspended = true;
+        world.suspend(witness);
         world.kill_pod(master);
         if has_failover {
             world.run_for(10 * SECOND);
@@ -376,7 +340,7 @@ fn tables_that_have_met_another_node_at_an_address_are_repaired() {
 
 #[test]
 fn a_master_that_has_restarted_stops_when_it_meets_no_majority() {
-    let (mut world, master, _) = calm_world(true);
+    let (mut world, master, _) = calm_world(Storage::Everysec);
     world.apply(Fault::AllPodsMove, 0);
     (0..2).for_each(|pod| world.start(pod));
     world.run_for(20 * SECOND);
@@ -393,7 +357,7 @@ fn a_master_that_has_restarted_stops_when_it_meets_no_majority() {
 #[test]
 fn a_master_whose_disk_fails_hands_over_to_a_sound_replica() {
     for is_sound in [true, false] {
-        let (mut world, master, replica) = calm_world(true);
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
         for pod in [master].into_iter().chain((!is_sound).then_some(replica)) {
             world.pods[pod].redis.as_mut().expect("Redis").refusal = Some(Refusal::Disk);
         }
@@ -404,7 +368,7 @@ fn a_master_whose_disk_fails_hands_over_to_a_sound_replica() {
 
 #[test]
 fn a_replica_that_lags_takes_over_from_a_master_that_stops() {
-    let (mut world, master, replica) = calm_world(false);
+    let (mut world, master, replica) = calm_world(Storage::Memory);
     world.pods[replica].lags = true;
     world.run_for(5 * SECOND);
     world.check(!world.reachable(replica).expect("Redis").electable, "the replica is electable");
@@ -416,7 +380,7 @@ fn a_replica_that_lags_takes_over_from_a_master_that_stops() {
 /// A forced vote would bring the former master back without the first writes of its successor.
 #[test]
 fn a_former_master_does_not_take_an_old_report_of_its_successor_for_its_death() {
-    let (mut world, master, replica) = calm_world(true);
+    let (mut world, master, replica) = calm_world(Storage::Everysec);
     let report_of = |world: &World, pod: usize| {
         (*world.pods[pod].sidecar.as_ref().expect("a sidecar").reports[0]).clone()
     };

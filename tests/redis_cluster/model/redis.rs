@@ -1,39 +1,28 @@
 //! A model of one server of Redis Cluster: its table, and what it makes of the messages of the bus.
-//! A key is the number of its slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use hive_cluster::identity::{NodeId, Shard};
-use hive_cluster::report::{Link, MigrationSide, Record, Refusal, Server};
+use hive_cluster::report::{Link, MigrationSide, Refusal, Server};
 use hive_cluster::slots::Slots;
 use hive_cluster::table::{Health, Node, Role, Table};
 
+use super::disk::{Disk, Keys};
+
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a volume keeps: `nodes.conf`, the AOF and the record.
-#[derive(Clone)]
-pub struct Disk {
-    pub table: Table,
-    pub current_epoch: u64,
-    pub keys: Rc<BTreeSet<u16>>,
-    pub record: Option<Record>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AofState {
+    Appending,
+    /// After a full sync, the files have the old data until this time.
+    Rewriting(Duration),
+    /// Redis has discarded its keys for a full sync that has failed.
+    Off,
 }
 
-impl Disk {
-    pub fn new(id: NodeId) -> Disk {
-        Disk {
-            table: Table { myself: unknown(id, None), others: vec![], marked_slot: None },
-            current_epoch: 0,
-            keys: Rc::default(),
-            record: None,
-        }
-    }
-}
-
-fn unknown(id: NodeId, ip: Option<IpAddr>) -> Node {
+pub fn unknown(id: NodeId, ip: Option<IpAddr>) -> Node {
     Node {
         id,
         ip,
@@ -46,20 +35,28 @@ fn unknown(id: NodeId, ip: Option<IpAddr>) -> Node {
 }
 
 pub struct Redis {
+    /// Tells this process from all others.
+    pub run_id: u64,
+    pub keys: Keys,
     pub disk: Disk,
+    pub aof: AofState,
+    pub fsyncs_always: bool,
+    /// When `everysec` syncs the AOF next.
+    pub fsync_at: Duration,
     pub loaded_at: Duration,
     pub open: bool,
     pub electable: bool,
     pub offset: u64,
     /// The ID of the stream, and the one before the last promotion.
     pub replids: [u64; 2],
-    pub linked: bool,
-    /// When this replica last copied its master.
-    pub synced_at: Option<Duration>,
-    /// When it last read bytes of its master, which may have waited in its socket.
+    /// The first replica makes a master begin a new stream.
+    pub has_backlog: bool,
+    /// The pod from which this replica copies now.
+    pub source: Option<usize>,
+    /// When this replica last read bytes of its master, which may have waited in its socket.
     pub read_at: Option<Duration>,
-    /// After a full sync: the keys that the AOF still has, and when its rewrite ends.
-    pub old_aof: Option<(Rc<BTreeSet<u16>>, Duration)>,
+    /// When the sidecar's blocked read ends, which forbids the election.
+    pub timer: Option<Duration>,
     pub refusal: Option<Refusal>,
     /// How much later than the node timeout this node suspects another, because it pings rarely.
     pub ping_delay: Duration,
@@ -87,16 +84,21 @@ impl Redis {
         }
         Redis {
             heard: disk.table.others.iter().map(|node| (node.id, loaded_at)).collect(),
+            run_id: replid,
+            keys: disk.written.keys,
             disk,
+            aof: AofState::Appending,
+            fsyncs_always: false,
+            fsync_at: loaded_at,
             loaded_at,
             open: false,
             electable: false,
             offset: 0,
-            linked: false,
+            has_backlog: false,
+            source: None,
             replids: [replid; 2],
-            synced_at: None,
             read_at: None,
-            old_aof: None,
+            timer: None,
             refusal: None,
             ping_delay: Duration::ZERO,
             trusts_gossip: false,
@@ -201,7 +203,7 @@ impl Redis {
         if had_slots && !slots_of_my_master(self) && owner.shard() == self.me().shard() {
             self.follow(owner.id);
         } else if !lost.is_empty() {
-            Rc::make_mut(&mut self.disk.keys).retain(|key| !lost.contains(*key));
+            self.keys = self.keys.iter().filter(|key| !lost.contains(*key)).collect();
         }
     }
 
@@ -234,14 +236,18 @@ impl Redis {
 
     pub fn follow(&mut self, master: NodeId) {
         self.disk.table.myself.role = Role::Replica(Some(master));
-        (self.linked, self.migration) = (false, None);
+        (self.source, self.migration) = (None, None);
     }
 
     pub fn promote(&mut self, replid: u64) {
         let master = self.me().master().and_then(|id| self.table().get(id));
         let slots = master.map(|master| master.slots.clone()).unwrap_or_default();
         self.disk.table.myself.role = Role::Master;
-        (self.linked, self.synced_at, self.read_at) = (false, None, None);
+        (self.source, self.read_at) = (None, None);
+        // Redis switches the AOF on again, and rewrites it with whatever it has.
+        if self.aof == AofState::Off {
+            self.aof = AofState::Rewriting(Duration::ZERO);
+        }
         self.replids = [replid, self.replids[0]];
         self.take(&slots);
     }
@@ -264,11 +270,11 @@ impl Redis {
             table: Table { myself: self.announced(), ..self.table().clone() },
             cluster_ok: self.cluster_ok(now),
             node_timeout: NODE_TIMEOUT,
-            keys: self.disk.keys.len() as u64,
+            keys: self.keys.len(),
             offset: self.offset,
             link: match self.read_at {
                 None => Link::Never,
-                Some(_) if self.linked => Link::Up(0),
+                Some(_) if self.source.is_some() => Link::Up(0),
                 Some(at) => Link::Down((now - at).as_secs()),
             },
             electable: self.electable,
@@ -279,7 +285,7 @@ impl Redis {
             record: self.disk.record.clone(),
             withheld: None,
             refusal: self.refusal,
-            rewriting_aof: self.old_aof.is_some(),
+            rewriting_aof: matches!(self.aof, AofState::Rewriting(_)),
             replica_lag: 0,
             slots_offset: 0,
             migration_starter: Some(starter),

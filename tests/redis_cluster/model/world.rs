@@ -8,14 +8,19 @@ use std::time::Duration;
 
 use hive_cluster::decider::{Decider, TURN};
 use hive_cluster::identity::{ClusterName, NodeId, Shard};
-use hive_cluster::report::{MigrationSide, REPORT_VERSION, RedisState, Report, VALIDITY_FACTOR};
+use hive_cluster::report::{
+    MigrationSide, REPORT_VERSION, Record, RedisState, Refusal, Report, VALIDITY_FACTOR,
+};
 use hive_cluster::rules::{Action, ClaimReason, Decision, FailoverReason};
 use hive_cluster::slots::{SLOT_COUNT, Slots, layout};
 use hive_cluster::table::{Health, Node};
 use hive_test_support::rng::Rng;
 
-use super::redis::{Disk, NODE_TIMEOUT, Redis};
+use super::disk::{Disk, Keys, Storage};
+use super::history::History;
+use super::redis::{AofState, NODE_TIMEOUT, Redis};
 
+pub const SECOND: Duration = Duration::from_secs(1);
 /// A replica that has heard from its master within this time may be elected.
 pub const MAX_REPLICA_AGE: Duration = NODE_TIMEOUT.saturating_mul(VALIDITY_FACTOR + 1);
 
@@ -30,8 +35,14 @@ pub struct Pod {
     pub sidecar: Option<Sidecar>,
     /// Nothing reaches the pod, and it reaches nothing.
     pub cut_off: bool,
-    /// Like `cut_off`, but neither process notices the time that passes.
-    pub suspended: bool,
+    /// Redis is suspended, and does not notice the time that passes.
+    pub redis_hangs: bool,
+    pub sidecar_hangs: bool,
+    /// Redis has reached `maxclients`, so the sidecar keeps only the connections that it has.
+    pub refuses_clients: bool,
+    /// Redis cannot load a full sync from a pod that is not too old itself.
+    pub is_too_old: bool,
+    pub disk_is_full: bool,
     pub replication_blocked: bool,
     /// The replica keeps its link, and only gets new writes when a switchover pauses them.
     pub lags: bool,
@@ -51,13 +62,29 @@ pub struct Sidecar {
     pub decider: Decider,
     /// The reports of the last turns, because other sidecars may see an older one.
     pub reports: VecDeque<Rc<Report>>,
+    published_at: Duration,
     pub decision: Decision,
     pub stopping: bool,
+    /// The records that the disk has not written yet, each with the time at which it will have.
+    /// The last order replaces an earlier one that has not begun.
+    orders: VecDeque<(Option<Record>, Duration)>,
 }
 
 impl Pod {
-    fn ip(&self) -> IpAddr {
+    pub fn ip(&self) -> IpAddr {
         [10, 0, 0, self.host].into()
+    }
+
+    pub fn name(&self) -> String {
+        format!("model-{}-{}", self.shard, self.member)
+    }
+
+    pub fn disk(&self) -> Option<&Disk> {
+        self.redis.as_ref().map(|redis| &redis.disk).or(self.volume.as_ref())
+    }
+
+    pub fn has_running_sidecar(&self) -> bool {
+        self.sidecar.is_some() && !self.sidecar_hangs
     }
 }
 
@@ -67,16 +94,21 @@ pub struct World {
     pub pods: Vec<Pod>,
     pub shards: Shard,
     pub nodes_per_shard: usize,
-    pub has_volumes: bool,
-    /// The acknowledged writes that must survive.
-    pub promised: BTreeSet<u16>,
+    pub storage: Storage,
+    /// The writes that clients attempt in ten turns.
+    pub write_rate: u64,
+    pub history: History,
     pub partition: Partition,
     /// Begins when the next node has taken slots, before that node can tell any other.
     pub partition_at_change: Option<Partition>,
     /// The takeovers because half of the masters were silent.
     pub takeovers: usize,
+    /// The pods that have asked for votes, because their master was dead.
+    pub candidates: BTreeSet<usize>,
     /// What the sidecars have counted.
     pub data_losses: usize,
+    /// The masters that have claimed slots in a new cluster, which raises an alert too.
+    pub formations: usize,
     pub log: Vec<String>,
     name: ClusterName,
     starter: MigrationSide,
@@ -84,9 +116,9 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(mut rng: Rng, shards: Shard, nodes_per_shard: usize, has_volumes: bool) -> World {
+    pub fn new(mut rng: Rng, shards: Shard, nodes_per_shard: usize, storage: Storage) -> World {
         let starter = rng.pick(&[MigrationSide::Source, MigrationSide::Target]);
-        let (now, name, promised) = (Duration::ZERO, ClusterName::new("model"), BTreeSet::new());
+        let (now, name) = (Duration::ZERO, ClusterName::new("model"));
         let (pods, log, next_key) = (Vec::new(), Vec::new(), 0);
         let mut world = World {
             rng,
@@ -94,12 +126,15 @@ impl World {
             pods,
             shards,
             nodes_per_shard,
-            has_volumes,
-            promised,
+            storage,
+            write_rate: 20,
+            history: History::default(),
             partition: Partition::default(),
             partition_at_change: None,
             takeovers: 0,
+            candidates: BTreeSet::new(),
             data_losses: 0,
+            formations: 0,
             log,
             name,
             starter,
@@ -129,30 +164,98 @@ impl World {
         self.rng.pick(&free)
     }
 
+    pub fn has_volumes(&self) -> bool {
+        self.storage != Storage::Memory
+    }
+
     /// Starts what does not run.
     pub fn start(&mut self, index: usize) {
-        let loaded_at = self.now + TURN * self.rng.below(8) as u32;
+        let load_time = TURN * self.rng.below(8) as u32;
+        self.start_redis(index, load_time);
+        self.start_sidecar(index);
+    }
+
+    /// The start script fails on a full disk.
+    pub fn start_redis(&mut self, index: usize, load_time: Duration) {
         let pod = &mut self.pods[index];
-        if pod.redis.is_none() {
+        if pod.redis.is_none() && !pod.disk_is_full {
             let new = Disk::new(self.name.node_id(pod.shard, self.rng.next_u64()));
             let disk = pod.volume.take().unwrap_or(new);
-            pod.redis = Some(Redis::start(disk, pod.ip(), loaded_at, self.rng.next_u64()));
+            let mut redis = Redis::start(disk, pod.ip(), self.now + load_time, self.rng.next_u64());
+            redis.fsyncs_always = self.storage == Storage::Always;
+            pod.redis = Some(redis);
         }
-        pod.sidecar.get_or_insert_with(|| Sidecar {
-            decider: Decider::new(self.name.clone(), self.nodes_per_shard, Duration::from_secs(1)),
+    }
+
+    pub fn start_sidecar(&mut self, index: usize) {
+        self.pods[index].sidecar.get_or_insert_with(|| Sidecar {
+            decider: Decider::new(self.name.clone(), self.nodes_per_shard, SECOND),
             reports: VecDeque::new(),
+            published_at: Duration::ZERO,
             decision: Decision { ask_everyone: true, ..Decision::default() },
             stopping: false,
+            orders: VecDeque::new(),
         });
     }
 
     pub fn kill_redis(&mut self, index: usize) {
+        let has_volume = self.has_volumes();
         let pod = &mut self.pods[index];
-        if let Some(mut redis) = pod.redis.take() {
-            if let Some((keys, _)) = redis.old_aof {
-                redis.disk.keys = keys;
-            }
-            pod.volume = self.has_volumes.then_some(redis.disk);
+        (pod.redis_hangs, pod.refuses_clients) = (false, false);
+        pod.sidecar.iter_mut().for_each(|sidecar| sidecar.orders.clear());
+        if let Some(redis) = pod.redis.take() {
+            let in_memory = redis.keys.iter().filter(|key| !redis.disk.written.keys.contains(*key));
+            let in_memory = in_memory.collect();
+            pod.volume = has_volume.then_some(redis.disk);
+            self.note_destruction(&in_memory);
+        }
+    }
+
+    /// Its connections close, and without a volume the record is in its memory.
+    pub fn kill_sidecar(&mut self, index: usize) {
+        let has_volume = self.has_volumes();
+        let pod = &mut self.pods[index];
+        (pod.sidecar, pod.sidecar_hangs) = (None, false);
+        if let Some(redis) = &mut pod.redis {
+            redis.timer = None;
+            redis.disk.record.take_if(|_| !has_volume);
+        }
+    }
+
+    /// The pod returns at another address.
+    pub fn kill_pod(&mut self, index: usize) {
+        self.kill_redis(index);
+        self.kill_sidecar(index);
+        self.pods[index].cut_off = false;
+        self.pods[index].host = self.free_host();
+    }
+
+    pub fn cut_power(&mut self, index: usize) {
+        self.note_power_cut(index);
+        self.kill_pod(index);
+        self.pods[index].volume.iter_mut().for_each(Disk::cut_power);
+    }
+
+    pub fn lose_volume(&mut self, index: usize) {
+        self.kill_pod(index);
+        self.pods[index].disk_is_full = false;
+        if let Some(disk) = self.pods[index].volume.take() {
+            self.note_destruction(&disk.written.keys);
+        }
+    }
+
+    pub fn suspend(&mut self, index: usize) {
+        let pod = &mut self.pods[index];
+        (pod.redis_hangs, pod.sidecar_hangs) = (pod.redis.is_some(), pod.sidecar.is_some());
+    }
+
+    /// A replica takes the bytes that have waited in its socket for contact with its master.
+    pub fn wake_redis(&mut self, index: usize) {
+        let pod = &mut self.pods[index];
+        if std::mem::take(&mut pod.redis_hangs)
+            && let Some(redis) = pod.redis.as_mut().filter(|redis| redis.source.is_some())
+        {
+            redis.read_at = Some(self.now);
         }
     }
 
@@ -161,16 +264,17 @@ impl World {
         let pod = &self.pods[index];
         pod.redis
             .as_ref()
-            .filter(|redis| !pod.cut_off && !pod.suspended && redis.loaded_at <= self.now)
+            .filter(|redis| !pod.cut_off && !pod.redis_hangs && redis.loaded_at <= self.now)
     }
 
-    fn redis(&mut self, index: usize) -> &mut Redis {
+    pub fn redis(&mut self, index: usize) -> &mut Redis {
         self.pods[index].redis.as_mut().expect("Redis runs")
     }
 
-    fn connects(&self, from: usize, to: usize) -> bool {
-        let is_away = |it: usize| self.pods[it].cut_off || self.pods[it].suspended;
-        !is_away(from) && !is_away(to) && !self.partition.blocked.contains(&(from, to))
+    pub fn connects(&self, from: usize, to: usize) -> bool {
+        !self.pods[from].cut_off
+            && !self.pods[to].cut_off
+            && !self.partition.blocked.contains(&(from, to))
     }
 
     /// The server that `from` reaches at this address.
@@ -193,25 +297,91 @@ impl World {
 
     pub fn step(&mut self) {
         self.now += TURN;
-        let awake: Vec<usize> = self.indexes().filter(|it| !self.pods[*it].suspended).collect();
-        awake.iter().for_each(|index| self.publish(*index));
-        awake.iter().for_each(|index| self.run_sidecar(*index));
+        let sidecars: Vec<usize> =
+            self.indexes().filter(|it| self.pods[*it].has_running_sidecar()).collect();
+        let servers: Vec<usize> = self.indexes().filter(|it| !self.pods[*it].redis_hangs).collect();
+        servers.iter().for_each(|index| self.run_timer(*index));
+        sidecars.iter().for_each(|index| self.publish(*index));
+        sidecars.iter().for_each(|index| self.run_sidecar(*index));
         self.indexes().for_each(|index| self.elect_by_timeout(index));
-        self.indexes().for_each(|index| self.finish_migration(index));
-        awake.iter().for_each(|index| self.ping_all(*index));
-        self.write();
-        awake.iter().for_each(|index| self.replicate(*index));
+        servers.iter().for_each(|index| self.finish_migration(*index));
+        servers.iter().for_each(|index| self.ping_all(*index));
+        self.check_new_masters();
+        let written = self.write();
+        servers.iter().for_each(|index| self.replicate(*index));
+        servers.iter().for_each(|index| self.write_aof(*index));
+        sidecars.iter().for_each(|index| self.write_record(*index));
+        self.note_writes(&written);
+    }
+
+    /// The blocked read of `local_redis/election_timer.rs`.
+    fn run_timer(&mut self, index: usize) {
+        let (now, pod) = (self.now, &mut self.pods[index]);
+        let can_renew = pod.has_running_sidecar() && !pod.refuses_clients;
+        let Some(redis) = &mut pod.redis else { return };
+        if redis.me().is_master() {
+            redis.timer = None;
+        } else if redis.timer.take_if(|end| now >= *end).is_some() {
+            redis.electable = false;
+        } else if can_renew && redis.open && redis.electable && redis.cluster_ok(now) {
+            redis.timer = Some(now + 4 * NODE_TIMEOUT);
+        }
+    }
+
+    fn write_aof(&mut self, index: usize) {
+        let (now, is_full) = (self.now, self.pods[index].disk_is_full);
+        let pause = TURN * self.rng.between(5, 10) as u32;
+        let has_volume = self.has_volumes();
+        let Some(redis) = self.pods[index].redis.as_mut().filter(|_| has_volume) else { return };
+        match redis.aof {
+            AofState::Rewriting(end) if now >= end && !is_full => {
+                (redis.aof, redis.fsync_at) = (AofState::Appending, now)
+            }
+            AofState::Appending => {}
+            _ => return,
+        }
+        if !is_full {
+            redis.disk.write(&redis.keys, now);
+        } else if redis.keys != redis.disk.written.keys {
+            // Only a master with `everysec` outlives a failed write.
+            if redis.fsyncs_always || !redis.me().is_master() {
+                return self.kill_redis(index);
+            }
+            redis.refusal = Some(Refusal::Disk);
+        }
+        if redis.fsyncs_always || now >= redis.fsync_at {
+            redis.disk.sync();
+            redis.fsync_at = now + pause;
+        }
+    }
+
+    /// The AOF is synced first, so a record never claims more than the disk has.
+    fn write_record(&mut self, index: usize) {
+        let Pod { sidecar: Some(sidecar), redis: Some(redis), redis_hangs: false, .. } =
+            &mut self.pods[index]
+        else {
+            return;
+        };
+        let Some((record, _)) = sidecar.orders.pop_front_if(|(_, end)| self.now >= *end) else {
+            return;
+        };
+        let is_appending = redis.aof == AofState::Appending && redis.refusal != Some(Refusal::Disk);
+        if record.is_none() || is_appending {
+            redis.disk.sync();
+            redis.disk.record = record;
+        }
     }
 
     fn publish(&mut self, index: usize) {
         let pod = &mut self.pods[index];
-        let ip = pod.ip();
+        let (ip, member) = (pod.ip(), pod.name());
         let Some(sidecar) = &mut pod.sidecar else { return };
-        sidecar.reports.truncate(1);
+        sidecar.reports.truncate(usize::from(sidecar.published_at + TURN == self.now));
+        sidecar.published_at = self.now;
         let mut report = Report {
             version: REPORT_VERSION,
-            cluster: String::new(),
-            member: format!("{}-{}", pod.shard, pod.member),
+            cluster: self.name.as_str().to_owned(),
+            member,
             ip,
             machine: format!("machine-{}", pod.machine),
             shard: pod.shard,
@@ -219,6 +389,7 @@ impl World {
             stopping: sidecar.stopping,
             redis: match &pod.redis {
                 None => RedisState::Gone,
+                Some(_) if pod.redis_hangs => RedisState::Silent,
                 Some(redis) if redis.loaded_at > self.now => RedisState::Loading { open: false },
                 Some(redis) => RedisState::Running(redis.report(self.now, self.starter).into()),
             },
@@ -229,13 +400,17 @@ impl World {
             master_change: None,
         };
         self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));
+        sidecar.decision.wait.iter().for_each(|wait| report.add_wait(&wait.problem()));
+        let master = report.server().filter(|it| it.open && it.table.myself.has_slots());
+        master.and_then(|it| it.refusal).iter().for_each(|it| report.add_problem(&it.problem()));
         sidecar.reports.push_front(Rc::new(report));
     }
 
     fn run_sidecar(&mut self, index: usize) {
         let Some(mut sidecar) = self.pods[index].sidecar.take() else { return };
         let shard = self.pods[index].shard;
-        let peers: Vec<usize> = self.indexes().filter(|it| self.connects(index, *it)).collect();
+        let answers = |it: &usize| self.connects(index, *it) && !self.pods[*it].sidecar_hangs;
+        let peers: Vec<usize> = self.indexes().filter(answers).collect();
         let mut others = Vec::new();
         for pod in peers.into_iter().map(|it| &self.pods[it]) {
             if pod.shard == shard || sidecar.decision.ask_everyone || self.rng.chance(1, 4) {
@@ -249,6 +424,11 @@ impl World {
         for action in &decision.actions {
             if !matches!(action, Action::Meet { .. } | Action::Forget(_) | Action::Record(_)) {
                 self.note(index, action);
+            }
+            if let Action::Record(record) = action {
+                let disk_time = TURN * self.rng.pick(&[0, 0, 0, 1, 3]) * self.has_volumes().into();
+                sidecar.orders.truncate(1);
+                sidecar.orders.push_back((record.clone(), self.now + disk_time));
             }
             self.execute(index, action);
         }
@@ -275,16 +455,17 @@ impl World {
             }
             Action::Follow { master, discard, .. } => {
                 if *discard {
-                    redis.disk.keys = Rc::default();
+                    redis.keys = Keys::default();
                 }
                 redis.follow(*master);
             }
-            Action::Record(record) => redis.disk.record.clone_from(record),
+            Action::Record(_) => {}
             Action::Release(slots) => redis.release(slots),
             Action::Claim { add, reason, .. } => {
                 redis.claim(add);
                 let is_loss = matches!(reason, ClaimReason::DataLost | ClaimReason::OlderCopy);
                 self.data_losses += usize::from(is_loss);
+                self.formations += usize::from(*reason == ClaimReason::NewCluster);
             }
             Action::Failover(_) if redis.me().is_master() => {}
             Action::Failover(FailoverReason::NoVote) => self.promote(index),
@@ -294,6 +475,7 @@ impl World {
             }
             // Votes can split, or be lost.
             Action::Failover(FailoverReason::MasterDead) => {
+                self.candidates.insert(index);
                 if self.rng.chance(3, 4) {
                     self.elect(index);
                 }
@@ -301,7 +483,7 @@ impl World {
             Action::Failover(_) => {
                 self.pods[index].lags = false;
                 self.replicate(index);
-                if self.redis(index).linked {
+                if self.redis(index).source.is_some() {
                     self.elect(index);
                 }
             }
@@ -343,6 +525,7 @@ impl World {
 
     fn promote(&mut self, index: usize) {
         let replid = self.rng.next_u64();
+        self.note_promotion(index);
         self.redis(index).promote(replid);
         self.announce_change(index);
     }
@@ -396,12 +579,13 @@ impl World {
         if !self.connects(source, target) {
             return;
         }
-        let keys = self.redis(source).disk.keys.clone();
+        let keys = self.redis(source).keys.iter().filter(|key| slots.contains(*key)).collect();
         self.send(source, target);
         let redis = self.redis(target);
-        Rc::make_mut(&mut redis.disk.keys).extend(keys.iter().filter(|key| slots.contains(**key)));
+        redis.keys.add_all(&keys);
         redis.offset += 1;
         redis.take(&slots);
+        self.note_batch(target, slots);
         self.announce_change(target);
     }
 
@@ -409,7 +593,6 @@ impl World {
         let now = self.now;
         let Some(redis) = &mut self.pods[index].redis else { return };
         redis.suspect_silent_nodes(now);
-        redis.old_aof.take_if(|(_, end)| now >= *end);
         if now < self.partition.since + NODE_TIMEOUT / 2 {
             let trailing = self.partition.trailing.iter().filter(|(from, _)| *from == index);
             for to in trailing.map(|(_, to)| *to).collect::<Vec<_>>() {
@@ -471,21 +654,38 @@ impl World {
             source.and_then(|redis| self.at(index, redis.table().get(redis.me().master()?)?.ip));
         let source =
             source.filter(|it| *it != index && self.pods[*it].shard == self.pods[index].shard);
-        let source =
-            source.and_then(|it| self.reachable(it)).filter(|it| it.open && it.me().is_master());
-        let (copy, now) =
-            (source.map(|it| (it.disk.keys.clone(), it.offset, it.replids)), self.now);
-        let rewrite_time = TURN * self.rng.below(8) as u32;
-        let lags = self.pods[index].lags;
+        let is_open_master = |it: &Redis| it.open && it.me().is_master();
+        let source = source.filter(|it| self.reachable(*it).is_some_and(is_open_master));
         let Some(redis) = &mut self.pods[index].redis else { return };
-        redis.linked = copy.is_some();
-        let Some((keys, offset, replids)) = copy.filter(|_| !lags) else { return };
-        if self.has_volumes && !replids.contains(&redis.replids[0]) {
-            let old = redis.old_aof.take().map_or(redis.disk.keys.clone(), |(keys, _)| keys);
-            redis.old_aof = Some((old, now + rewrite_time));
+        redis.source = source;
+        let Some(source) = source.filter(|_| !self.pods[index].lags) else { return };
+        let (now, replid, has_volume) = (self.now, self.rng.next_u64(), self.has_volumes());
+        let rewrite_time = TURN * self.rng.pick(&[0, 1, 3, 7, 15]);
+        let can_load = !self.pods[index].is_too_old || self.pods[source].is_too_old;
+        let master = self.redis(source);
+        if !std::mem::replace(&mut master.has_backlog, true) {
+            master.replids = [replid; 2];
         }
-        (redis.disk.keys, redis.offset, redis.replids) = (keys, offset, replids);
-        (redis.synced_at, redis.read_at) = (Some(now), Some(now));
+        // A ping.
+        master.offset += u64::from(now.subsec_millis() == 0);
+        let (keys, offset, replids) = (master.keys, master.offset, master.replids);
+        let redis = self.redis(index);
+        // A replica with writes that the master lacks cannot continue the stream.
+        let continues = redis.replids[0] == replids[0]
+            || (redis.replids[0] == replids[1] && redis.keys.iter().all(|key| keys.contains(key)));
+        if !continues || redis.aof == AofState::Off {
+            if !can_load {
+                (redis.keys, redis.source) = (Keys::default(), None);
+                redis.aof = if has_volume { AofState::Off } else { AofState::Appending };
+                return;
+            }
+            redis.aof = match has_volume {
+                true => AofState::Rewriting(now + rewrite_time),
+                false => AofState::Appending,
+            };
+        }
+        (redis.keys, redis.offset, redis.replids) = (keys, offset, replids);
+        (redis.read_at, redis.has_backlog) = (Some(now), true);
     }
 
     /// The pods that take writes, with their slots.
@@ -496,11 +696,12 @@ impl World {
             .filter_map(move |it| Some((it, &self.reachable(it).filter(takes)?.me().slots)))
     }
 
-    fn writer_of(&self, key: u16) -> Option<usize> {
-        self.writers().find(|(_, slots)| slots.contains(key)).map(|(index, _)| index)
+    pub fn takes_all_writes(&self) -> bool {
+        self.writers().map(|(_, slots)| slots).collect::<Slots>() == Slots::all()
     }
 
-    fn write(&mut self) {
+    /// Returns each new key with the pod that has acknowledged it.
+    fn write(&mut self) -> Vec<(u16, usize)> {
         // In a partition, Cluster itself lets a former master write until its node timeout.
         if self.partition.blocked.is_empty() || self.takeovers > 0 {
             let owned = || self.writers().map(|(_, slots)| slots);
@@ -508,16 +709,20 @@ impl World {
             let is_unique = sum == usize::from(owned().collect::<Slots>().len());
             self.check(is_unique, "two masters take writes for one slot");
         }
-        // An odd step visits every slot once.
-        self.next_key = (self.next_key + 6151) % SLOT_COUNT;
-        let key = self.next_key;
-        let Some(master) = self.writer_of(key) else { return };
-        let redis = self.redis(master);
-        Rc::make_mut(&mut redis.disk.keys).insert(key);
-        redis.offset += 1;
-        if self.partition.blocked.is_empty() {
-            self.promised.insert(key);
+        let mut written = Vec::new();
+        for _ in 0..(self.write_rate + self.rng.between(0, 9)) / 10 {
+            // An odd step visits every slot once.
+            self.next_key = (self.next_key + 6151) % SLOT_COUNT;
+            let key = self.next_key;
+            let master = self.writers().find(|(_, slots)| slots.contains(key));
+            let Some(master) = master.map(|(index, _)| index) else { continue };
+            let is_full = self.pods[master].disk_is_full;
+            let redis = self.redis(master);
+            redis.keys.insert(key);
+            redis.offset += 1;
+            written.extend((!is_full).then_some((key, master)));
         }
+        written
     }
 
     /// Whether all slots are in their place, all copies in service, all dead nodes forgotten, and
@@ -535,7 +740,9 @@ impl World {
                     && redis.cluster_ok(self.now)
                     && redis.electable
                     && redis.admitted.is_empty()
-                    && (redis.linked || redis.me().is_master())
+                    && redis.aof == AofState::Appending
+                    && redis.fsyncs_always == (self.storage == Storage::Always)
+                    && (redis.source.is_some() || redis.me().is_master())
                     && is_in_place(redis.me())
                     && redis.table().nodes().count() == servers.len()
                     && redis.table().nodes().all(|node| !node.is_suspected())
@@ -552,13 +759,14 @@ impl World {
 
     /// Ends the faults of a pod, and starts what does not run.
     pub fn bring_back(&mut self, index: usize) {
-        let pod = &mut self.pods[index];
-        if std::mem::take(&mut pod.suspended)
-            && let Some(redis) = pod.redis.as_mut().filter(|redis| redis.linked)
-        {
-            redis.read_at = Some(self.now);
+        self.wake_redis(index);
+        if std::mem::take(&mut self.pods[index].is_too_old) {
+            self.kill_redis(index);
         }
-        (pod.cut_off, pod.replication_blocked) = (false, false);
+        let pod = &mut self.pods[index];
+        (pod.cut_off, pod.replication_blocked, pod.sidecar_hangs) = (false, false, false);
+        (pod.refuses_clients, pod.disk_is_full) = (false, false);
+        pod.redis.iter_mut().for_each(|redis| redis.refusal = None);
         self.start(index);
     }
 
@@ -572,13 +780,7 @@ impl World {
             self.check(self.now < deadline, "the cluster does not heal");
             self.step();
         }
-        for key in &self.promised {
-            let master = self.writer_of(*key).and_then(|it| self.reachable(it));
-            self.check(
-                master.is_some_and(|it| it.disk.keys.contains(key)),
-                &format!("key {key} is lost"),
-            );
-        }
+        self.check_all_writes();
     }
 
     #[track_caller]
@@ -589,10 +791,8 @@ impl World {
         println!("{}", self.log[self.log.len().saturating_sub(70)..].join("\n"));
         for pod in &self.pods {
             let wait = pod.sidecar.as_ref().map(|it| &it.decision.wait);
-            let redis = pod
-                .redis
-                .as_ref()
-                .map(|it| (it.open, it.disk.keys.len(), it.me(), &it.disk.record));
+            let redis =
+                pod.redis.as_ref().map(|it| (it.open, it.keys.len(), it.me(), &it.disk.record));
             println!("{}-{}: {wait:?} {redis:?}", pod.shard, pod.member);
         }
         panic!("at {:?}: {failure}", self.now);
