@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use hive_redis::ShardRecord;
 use hive_status::problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 
@@ -96,8 +97,9 @@ pub struct Server {
     /// Whether the offset of this replica shows that it has the recent writes of its master.
     #[serde(default)]
     pub caught_up: Option<bool>,
+    /// How recent the copy is, as its own node has noted it: on its volume, or else in the sidecar.
     #[serde(default)]
-    pub record: Option<Record>,
+    pub record: Option<ShardRecord>,
     /// Why this copy must not become the master: its volume may have more than Redis has loaded.
     #[serde(default)]
     pub withheld: Option<String>,
@@ -149,20 +151,6 @@ pub enum Redirects {
 
 /// The name of each library of functions, with a hash of its code.
 pub type Libraries = BTreeMap<String, String>;
-
-/// How recent a copy is, as its own node has noted it: on its volume, or else in the sidecar.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
-    /// The config epoch of the master whose data this is.
-    pub epoch: u64,
-    /// Grows from 1 with each new stream of that master, as after a restart. So two records with the
-    /// same epoch and term have offsets that compare. It is 0 if the files have lost data.
-    pub term: u64,
-    pub replid: String,
-    pub offset: u64,
-    /// The master has writes beyond its record, and no other copy can have more.
-    pub was_master: bool,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {

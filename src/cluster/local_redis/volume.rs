@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::identity::NodeId;
-use crate::report::{Link, Record, Server};
+use crate::report::{Link, Server};
 
 /// A disk that hangs must not stop the turns.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum LocalVolume {
     /// Redis has no volume, or the sidecar does not see it at this path.
     Memory {
-        record: Option<Record>,
+        record: Option<ShardRecord>,
         unseen: Option<PathBuf>,
     },
     Volume(ShardVolume),
@@ -62,20 +62,14 @@ impl LocalVolume {
         }
         let ShardVolumeState { record, withheld, .. } = self.state()?;
         server.withheld = withheld.map(String::from);
-        server.record = record.map(|ShardRecord { epoch, term, replid, offset, was_master }| {
-            Record { epoch, term, replid, offset, was_master }
-        });
+        server.record = record;
         Some(())
     }
 
-    pub fn record(&mut self, new: Option<Record>) {
+    pub fn record(&mut self, new: Option<ShardRecord>) {
         match self {
             LocalVolume::Memory { record, .. } => *record = new,
-            LocalVolume::Volume(volume) => {
-                volume.record(new.map(|Record { epoch, term, replid, offset, was_master }| {
-                    ShardRecord { epoch, term, replid, offset, was_master }
-                }));
-            }
+            LocalVolume::Volume(volume) => volume.record(new),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use super::{Action, Cluster, Decision, Pod, Wait, require};
-use crate::report::Record;
+use crate::report::ShardRecord;
 
 impl Cluster<'_> {
     pub(super) fn record(&self, decision: &mut Decision) {
@@ -18,14 +18,14 @@ impl Cluster<'_> {
             announced
                 .filter(|it| server.has_reached(Some(&it.replid), it.offset) && server.is_linked())
                 .filter(|it| it.was_master && !server.rewriting_aof)
-                .map(|record| Record { was_master: false, ..record })
+                .map(|record| ShardRecord { was_master: false, ..record })
         };
         if record.is_some() && record != server.record {
             decision.actions.push(Action::Record(record));
         }
     }
 
-    fn own_position(&self) -> Option<Record> {
+    fn own_position(&self) -> Option<ShardRecord> {
         let (server, epoch) = (self.me.server, self.me.node().epoch);
         let replid = server.replid.clone().filter(|_| self.me.node().has_slots())?;
         let term = match &server.record {
@@ -37,7 +37,7 @@ impl Cluster<'_> {
                 records.map(|record| record.term).max().unwrap_or(0).saturating_add(1)
             }
         };
-        Some(Record { epoch, term, replid, offset: server.offset, was_master: true })
+        Some(ShardRecord { epoch, term, replid, offset: server.offset, was_master: true })
     }
 
     /// Succeeds if no member has a current copy, and this one has the best of all others.

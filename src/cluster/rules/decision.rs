@@ -8,7 +8,7 @@ use std::time::Duration;
 use hive_status::problem::{Code, Problem};
 
 use crate::identity::{NodeId, Shard};
-use crate::report::{MigrationSide, Record, Redirects};
+use crate::report::{MigrationSide, Redirects, ShardRecord};
 use crate::slots::Slots;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,7 +32,7 @@ pub enum Action {
     /// Closes a master that must stop taking writes, and that no replica may copy.
     Close,
     /// Notes how recent the copy is, or erases the record.
-    Record(Option<Record>),
+    Record(Option<ShardRecord>),
     /// Removes the owner of these slots from the local table, which then accepts the true one.
     Release(Slots),
     /// Redis refuses to become a replica while it has keys, which `discard` deletes.

@@ -10,6 +10,7 @@ use hive_election_api::{
     Epoch, HexId, Input, Position, Record, RunId, Term, VolumeInput, VolumeOrder, WriteLevel,
 };
 use hive_status::problem::{Code, Problem};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -31,14 +32,18 @@ const RECORD_MARKER_TEXT: &str = "Without this file, redis-hive.record is void.\
 /// Redis exits if it cannot write its `nodes.conf`.
 const MIN_FREE_BYTES: u64 = 64 << 10;
 
-/// A position in the replication stream of a shard. The files have everything up to here. The
-/// default marks files that have lost data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// How recent a copy is: a position in the replication stream of its shard, up to which the files
+/// have everything. Sidecars exchange it as JSON. The default marks files that have lost data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRecord {
+    /// The config epoch of the master whose data this is.
     pub epoch: u64,
+    /// Grows from 1 with each new stream of that master, as after a restart. So two records with the
+    /// same epoch and term have offsets that compare.
     pub term: u64,
     pub replid: String,
     pub offset: u64,
+    /// The master has writes beyond its record.
     pub was_master: bool,
 }
 

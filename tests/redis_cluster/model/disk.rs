@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hive_cluster::identity::NodeId;
-use hive_cluster::report::Record;
+use hive_cluster::report::ShardRecord;
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::table::Table;
 
@@ -73,7 +73,7 @@ pub struct Disk {
     pub written: Aof,
     /// The AOF as the device has it, which outlives a power cut.
     pub synced: Aof,
-    pub record: Option<Record>,
+    pub record: Option<ShardRecord>,
 }
 
 impl Disk {

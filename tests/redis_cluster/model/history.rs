@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hive_cluster::report::Record;
+use hive_cluster::report::ShardRecord;
 use hive_cluster::slots::Slots;
 
 use super::disk::{Keys, Storage};
@@ -41,7 +41,7 @@ struct PodHistory {
     /// Cluster has promoted it after a suspension, during which it had no sidecar.
     was_unguarded: bool,
     /// When its record last changed.
-    recorded: (Option<Record>, Duration),
+    recorded: (Option<ShardRecord>, Duration),
     /// When its sidecar was last seen not to run.
     unattended_at: Option<Duration>,
     /// The process, the epoch and the slots with which it took writes in the last turn.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hive_cluster::decider::{Decider, TURN};
 use hive_cluster::identity::{ClusterName, NodeId, Shard};
 use hive_cluster::report::{
-    MigrationSide, REPORT_VERSION, Record, RedisState, Refusal, Report, VALIDITY_FACTOR,
+    MigrationSide, REPORT_VERSION, RedisState, Refusal, Report, ShardRecord, VALIDITY_FACTOR,
 };
 use hive_cluster::rules::{Action, ClaimReason, Decision, FailoverReason};
 use hive_cluster::slots::{SLOT_COUNT, Slots, layout};
@@ -67,7 +67,7 @@ pub struct Sidecar {
     pub stopping: bool,
     /// The records that the disk has not written yet, each with the time at which it will have.
     /// The last order replaces an earlier one that has not begun.
-    orders: VecDeque<(Option<Record>, Duration)>,
+    orders: VecDeque<(Option<ShardRecord>, Duration)>,
 }
 
 impl Pod {
