@@ -110,6 +110,9 @@ pub struct Server {
     pub electable: bool,
     /// After a full sync the volume has the old data until the AOF is rewritten.
     pub rewriting_aof: bool,
+    /// `None` without a volume.
+    #[serde(default)]
+    pub fsync: Option<Fsync>,
     /// Seconds since the slowest connected replica acknowledged.
     pub replica_lag: u64,
     /// The offset when the slots of this node last changed.
@@ -140,6 +143,15 @@ pub struct Server {
     /// DNS may still answer the name of this node with the address of its predecessor.
     #[serde(default)]
     pub dns_may_be_stale: bool,
+}
+
+/// The setting `appendfsync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fsync {
+    Everysec,
+    Always,
+    /// The sidecar has replaced `everysec` until the shard has received its slots.
+    AlwaysInResize,
 }
 
 /// What a Redis calls the nodes in its redirects: `cluster-preferred-endpoint-type`.

@@ -3,7 +3,7 @@
 use hive_redis::client::RedisAccess;
 use secrecy::ExposeSecret;
 
-use super::{ENDPOINT_TYPE, NO_FAILOVER};
+use super::{ENDPOINT_TYPE, FSYNC, NO_FAILOVER, RESIZE_MARKER};
 use crate::report::{MigrationSide, Redirects};
 use crate::rules::{Action, FailoverReason};
 use crate::settings::NodeSettings;
@@ -26,6 +26,12 @@ pub(super) fn commands(
         Action::SetElectable(false) => format!("CONFIG SET {NO_FAILOVER} yes"),
         Action::SetRedirects(Redirects::Names) => format!("CONFIG SET {ENDPOINT_TYPE} hostname"),
         Action::SetRedirects(Redirects::Addresses) => format!("CONFIG SET {ENDPOINT_TYPE} ip"),
+        Action::SetFsyncAlways(true) => {
+            format!("CONFIG SET {FSYNC} always {}", RESIZE_MARKER.join(" "))
+        }
+        Action::SetFsyncAlways(false) => {
+            format!("CONFIG SET {FSYNC} everysec {} 1", RESIZE_MARKER[0])
+        }
         Action::Close => format!(
             "CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes\nCLIENT KILL TYPE normal"
         ),

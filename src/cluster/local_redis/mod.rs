@@ -31,7 +31,7 @@ use self::volume::LocalVolume;
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
 use crate::report::{
-    Libraries, Link, MigrationSide, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR,
+    Fsync, Libraries, Link, MigrationSide, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR,
 };
 use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
@@ -48,6 +48,22 @@ const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const ENDPOINT_TYPE: &str = "cluster-preferred-endpoint-type";
 const IO_THREADS: &str = "io-threads";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
+const FSYNC: &str = "appendfsync";
+/// A setting and its value, by which any later sidecar knows that `always` is not the user's choice.
+/// It has no effect, because `cluster-allow-replica-migration` is off.
+const RESIZE_MARKER: [&str; 2] = ["cluster-migration-barrier", "16384"];
+/// The settings that each turn reads.
+const READ_SETTINGS: [&str; 9] = [
+    "CONFIG",
+    "GET",
+    NO_FAILOVER,
+    "cluster-node-timeout",
+    MIN_REPLICAS,
+    ENDPOINT_TYPE,
+    IO_THREADS,
+    FSYNC,
+    RESIZE_MARKER[0],
+];
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
 
 pub(crate) struct LocalRedis {
@@ -259,7 +275,7 @@ impl LocalRedis {
         let (nodes, cluster, config, info) = tokio::join!(biased;
             redis.query(&["CLUSTER", "NODES"]),
             redis.query(&["CLUSTER", "INFO"]),
-            redis.query(&["CONFIG", "GET", NO_FAILOVER, "cluster-node-timeout", MIN_REPLICAS, ENDPOINT_TYPE, IO_THREADS]),
+            redis.query(&READ_SETTINGS),
             redis.query(&["INFO", "server", "memory", "persistence", "replication", "keyspace"]),
         );
         let info = text(info)?;
@@ -295,6 +311,7 @@ impl LocalRedis {
             withheld: None,
             refusal: refusal(&info, config.number(MIN_REPLICAS).unwrap_or(0)),
             rewriting_aof,
+            fsync: self.has_aof.then(|| fsync(&config)),
             replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
             slots_offset: self.slots_since.insert(since).1,
             migration_starter: None,
@@ -457,6 +474,14 @@ fn link(info: &Fields<'_>) -> Link {
         return Link::Up(info.number("master_last_io_seconds_ago").unwrap_or(0));
     }
     info.number("master_link_down_since_seconds").map_or(Link::Never, Link::Down)
+}
+
+fn fsync(config: &Fields<'_>) -> Fsync {
+    match (config.is(FSYNC, "always"), config.is(RESIZE_MARKER[0], RESIZE_MARKER[1])) {
+        (true, true) => Fsync::AlwaysInResize,
+        (true, false) => Fsync::Always,
+        (false, _) => Fsync::Everysec,
+    }
 }
 
 fn can_evict(info: &Fields<'_>) -> bool {

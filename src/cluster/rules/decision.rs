@@ -53,6 +53,8 @@ pub enum Action {
     },
     Failover(FailoverReason),
     Forget(NodeId),
+    /// Makes Redis sync every write to disk, or return to `everysec`.
+    SetFsyncAlways(bool),
     /// Lets the master of this shard send slots to this Valkey.
     AdmitSource(Shard),
     /// Takes that right back.
@@ -175,6 +177,8 @@ impl fmt::Display for Action {
                 write!(f, "{verb}: {}", reason.cause())
             }
             Action::Forget(id) => write!(f, "forget the replaced or removed node {id}"),
+            Action::SetFsyncAlways(true) => write!(f, "set appendfsync always while slots arrive"),
+            Action::SetFsyncAlways(false) => write!(f, "set appendfsync everysec again"),
             Action::AdmitSource(shard) => write!(f, "accept slots from shard {shard}"),
             Action::MoveSlots { slots, from, to } => {
                 write!(f, "move {} slots from shard {from} to shard {}", slots.len(), to.shard())

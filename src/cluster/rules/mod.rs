@@ -89,6 +89,7 @@ fn apply_rules(view: &View<'_>, decision: &mut Decision) -> Result<(), Wait> {
     cluster.record(decision);
     cluster.forget_replaced(decision);
     cluster.release_misassigned(decision);
+    cluster.update_fsync(decision);
     cluster.end_resize(decision);
     if cluster.follow_master(decision) {
         Ok(())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::identity::Shard;
-use crate::report::{MigrationSide, Refusal, Server};
+use crate::report::{Fsync, MigrationSide, Refusal, Server};
 use crate::slots::{Slots, layout};
 use crate::table::{Node, Table};
 
@@ -98,6 +98,26 @@ fn next_batch(table: &Table, shards: Shard) -> Option<Batch<'_>> {
 }
 
 impl<'a> Cluster<'a> {
+    /// Redis syncs the new owner of a batch to disk at once, and the source then deletes the keys.
+    /// With `everysec`, a power cut in the next second would destroy keys of any age. So all nodes of
+    /// the target sync every write, until the last batch has had the time to reach them.
+    pub(super) fn update_fsync(&self, decision: &mut Decision) {
+        let (server, shard) = (self.me.server, self.shard());
+        let is_target = server.migration_starter.is_some()
+            && next_batch(&server.table, self.me.report.shards)
+                .is_some_and(|it| it.target == shard);
+        let may_receive = server.migrating || server.admitted.iter().any(|it| *it != shard);
+        match server.fsync {
+            Some(Fsync::Everysec) if is_target => {
+                decision.actions.push(Action::SetFsyncAlways(true));
+            }
+            Some(Fsync::AlwaysInResize) if !is_target && !may_receive && self.is_calm() => {
+                decision.actions.push(Action::SetFsyncAlways(false));
+            }
+            _ => {}
+        }
+    }
+
     /// Ends a batch that is no longer wanted, and the rights that batches have needed.
     pub(super) fn end_resize(&self, decision: &mut Decision) {
         let server = self.me.server;
@@ -165,6 +185,8 @@ impl<'a> Cluster<'a> {
 
         let is_replicated = target.server.replica_lag <= MAX_REPLICA_LAG
             && self.pods_of(batch.target).all(|it| it.server.offset >= target.server.slots_offset);
+        let is_durable =
+            |pod: Pod<'_>| pod.server.fsync != Some(Fsync::Everysec) && !pod.server.rewriting_aof;
         let tables_agree =
             self.me.table().get(target.id()).is_some_and(|it| it.slots == target.node().slots)
                 && source.id() == batch.source.id
@@ -179,6 +201,10 @@ impl<'a> Cluster<'a> {
                 Wait::NoProgress("another node has a migration under way"),
             ),
             (!is_replicated, Wait::NoProgress("a replica of the target lags behind its master")),
+            (
+                !self.pods_of(batch.target).all(is_durable),
+                Wait::NoProgress("a node of the target does not sync every write to its disk yet"),
+            ),
             (!tables_agree, Wait::NoProgress("the nodes do not agree on the owners of the slots")),
             (!is_admitted, Wait::NoProgress("the target cannot create the user of the source")),
         ];

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hive_cluster::identity::NodeId;
-use hive_cluster::report::ShardRecord;
+use hive_cluster::report::{Fsync, ShardRecord};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::table::Table;
 
@@ -14,6 +14,16 @@ pub enum Storage {
     Memory,
     Everysec,
     Always,
+}
+
+impl Storage {
+    pub fn fsync(self) -> Option<Fsync> {
+        match self {
+            Storage::Memory => None,
+            Storage::Everysec => Some(Fsync::Everysec),
+            Storage::Always => Some(Fsync::Always),
+        }
+    }
 }
 
 /// A set of keys. A key is the number of its slot.

@@ -14,6 +14,7 @@ mod world;
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
+use hive_cluster::decider::TURN;
 use hive_cluster::report::{RedisState, Refusal};
 use hive_cluster::rules::Action;
 use hive_cluster::slots::layout;
@@ -400,4 +401,16 @@ fn a_former_master_does_not_take_an_old_report_of_its_successor_for_its_death() 
     });
     // No report lasts until the third turn, so the two nodes then really follow each other.
     assert_eq!(forces_a_vote, [false, false, true]);
+}
+
+#[test]
+fn a_power_cut_at_any_turn_of_a_resize_loses_no_old_key() {
+    for turns in 0..8 {
+        let (mut world, ..) = calm_world(Storage::Everysec);
+        (world.write_rate, world.shards) = (0, 2);
+        world.run_for(3 * SECOND + turns * TURN);
+        world.indexes().for_each(|pod| world.cut_power(pod));
+        world.heal();
+        assert_eq!(world.history.losses, 0);
+    }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hive_cluster::identity::{NodeId, Shard};
-use hive_cluster::report::{Link, MigrationSide, Refusal, Server};
+use hive_cluster::report::{Fsync, Link, MigrationSide, Refusal, Server};
 use hive_cluster::slots::Slots;
 use hive_cluster::table::{Health, Node, Role, Table};
 
@@ -40,7 +40,7 @@ pub struct Redis {
     pub keys: Keys,
     pub disk: Disk,
     pub aof: AofState,
-    pub fsyncs_always: bool,
+    pub fsync: Option<Fsync>,
     /// When `everysec` syncs the AOF next.
     pub fsync_at: Duration,
     pub loaded_at: Duration,
@@ -88,7 +88,7 @@ impl Redis {
             keys: disk.written.keys,
             disk,
             aof: AofState::Appending,
-            fsyncs_always: false,
+            fsync: None,
             fsync_at: loaded_at,
             loaded_at,
             open: false,
@@ -286,6 +286,7 @@ impl Redis {
             withheld: None,
             refusal: self.refusal,
             rewriting_aof: matches!(self.aof, AofState::Rewriting(_)),
+            fsync: self.fsync,
             replica_lag: 0,
             slots_offset: 0,
             migration_starter: Some(starter),

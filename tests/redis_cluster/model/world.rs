@@ -9,7 +9,7 @@ use std::time::Duration;
 use hive_cluster::decider::{Decider, TURN};
 use hive_cluster::identity::{ClusterName, NodeId, Shard};
 use hive_cluster::report::{
-    MigrationSide, REPORT_VERSION, RedisState, Refusal, Report, ShardRecord, VALIDITY_FACTOR,
+    Fsync, MigrationSide, REPORT_VERSION, RedisState, Refusal, Report, ShardRecord, VALIDITY_FACTOR,
 };
 use hive_cluster::rules::{Action, ClaimReason, Decision, FailoverReason};
 use hive_cluster::slots::{SLOT_COUNT, Slots, layout};
@@ -182,7 +182,7 @@ impl World {
             let new = Disk::new(self.name.node_id(pod.shard, self.rng.next_u64()));
             let disk = pod.volume.take().unwrap_or(new);
             let mut redis = Redis::start(disk, pod.ip(), self.now + load_time, self.rng.next_u64());
-            redis.fsyncs_always = self.storage == Storage::Always;
+            redis.fsync = self.storage.fsync();
             pod.redis = Some(redis);
         }
     }
@@ -340,16 +340,17 @@ impl World {
             AofState::Appending => {}
             _ => return,
         }
+        let syncs_always = redis.fsync != Some(Fsync::Everysec);
         if !is_full {
             redis.disk.write(&redis.keys, now);
         } else if redis.keys != redis.disk.written.keys {
             // Only a master with `everysec` outlives a failed write.
-            if redis.fsyncs_always || !redis.me().is_master() {
+            if syncs_always || !redis.me().is_master() {
                 return self.kill_redis(index);
             }
             redis.refusal = Some(Refusal::Disk);
         }
-        if redis.fsyncs_always || now >= redis.fsync_at {
+        if syncs_always || now >= redis.fsync_at {
             redis.disk.sync();
             redis.fsync_at = now + pause;
         }
@@ -491,6 +492,8 @@ impl World {
                 redis.disk.table.others.retain(|node| node.id != *id);
                 redis.forgotten.insert(*id);
             }
+            Action::SetFsyncAlways(true) => redis.fsync = Some(Fsync::AlwaysInResize),
+            Action::SetFsyncAlways(false) => redis.fsync = Some(Fsync::Everysec),
             Action::AdmitSource(shard) => redis.admitted.push(*shard),
             Action::DismissSource(shard) => redis.admitted.retain(|it| it != shard),
             Action::CopyLibraries(_) | Action::SetRedirects(_) => {
@@ -741,7 +744,7 @@ impl World {
                     && redis.electable
                     && redis.admitted.is_empty()
                     && redis.aof == AofState::Appending
-                    && redis.fsyncs_always == (self.storage == Storage::Always)
+                    && redis.fsync == self.storage.fsync()
                     && (redis.source.is_some() || redis.me().is_master())
                     && is_in_place(redis.me())
                     && redis.table().nodes().count() == servers.len()
