@@ -101,6 +101,7 @@ impl Decider {
             chosen_masters: &self.chosen_masters,
             is_requested: self.is_requested,
             last_contact: &history.last_contact,
+            contact_age: now.saturating_sub(history.last_contact.at),
             batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),

@@ -39,6 +39,7 @@ impl Configuration {
 /// What the last reports of a master show.
 #[derive(Clone, Debug, Default)]
 pub struct LastContact {
+    pub at: Duration,
     /// The configuration of the master, if the replica had had the same for two node timeouts.
     pub stable: Option<Configuration>,
     /// The nodes that the master reached.
@@ -94,6 +95,7 @@ impl MasterHistory {
             self.positions.push_back(ReportedPosition { reported_at: now, replid, offset });
             let reached = master.table.nodes().filter(|node| !node.is_suspected());
             self.last_contact = LastContact {
+                at: now,
                 stable: Configuration::of(report).filter(|it| Some(it) == stable),
                 reached: reached.map(|node| node.id).collect(),
                 has_ended: false,

@@ -262,6 +262,8 @@ pub enum Wait {
     Behind,
     #[error("the masters must learn of this replica")]
     UnknownToMasters,
+    #[error("the replicas compare their data when the last writes of the master have arrived")]
+    StreamRuns,
     #[error("the master is dead, and the masters vote")]
     Vote,
     #[error("the master is dead: most masters must vote, or all members of the shard must answer")]
@@ -315,7 +317,7 @@ impl Wait {
             Wait::Withheld(_) => Code::ClusterDataWithheld,
             Wait::NoMajority | Wait::NoTakeover(..) => Code::ClusterNoMajority,
             Wait::Sync | Wait::Behind => Code::ClusterReplicaBehind,
-            Wait::Vote | Wait::HalfSilent(_) => Code::ClusterFailover,
+            Wait::StreamRuns | Wait::Vote | Wait::HalfSilent(_) => Code::ClusterFailover,
             Wait::MasterUnreachable => Code::ClusterMasterUnreachable,
             Wait::ServerTooOld => Code::ClusterResizeUnsupported,
             Wait::MarkedSlot(_) => Code::ClusterMarkedSlot,

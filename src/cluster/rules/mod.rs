@@ -53,6 +53,8 @@ pub struct View<'a> {
     /// A person waits for this replica to take over.
     pub is_requested: bool,
     pub last_contact: &'a LastContact,
+    /// The time since the last report of this replica's master.
+    pub contact_age: Duration,
     pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.
     pub table_age: Duration,

@@ -111,7 +111,17 @@ impl<'a> Cluster<'a> {
         if !self.me.server.is_current() {
             return self.has_best_copy();
         }
-        let rank = |pod: &Pod<'a>| (pod.server.offset, Reverse(pod.member()));
+        // The report of another replica is older than the local state, so each of two could see
+        // itself ahead. Their offsets only compare when the stream has ended. If it does not end,
+        // the master still runs, and the replicas that it feeds are equally good.
+        let has_ended = !self.current_replicas().any(|pod| pod.server.is_in_sync());
+        let is_alone = self.current_replicas().count() == 1;
+        let is_lasting = self.view.contact_age > self.vote_time() * 3;
+        require(has_ended || is_alone || is_lasting, Wait::StreamRuns)?;
+        let rank = |pod: &Pod<'a>| {
+            let offset = if pod.server.is_in_sync() { u64::MAX } else { pod.server.offset };
+            (offset, Reverse(pod.member()))
+        };
         let best = self.current_replicas().max_by_key(rank).unwrap_or(self.me);
         require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))
     }

@@ -414,3 +414,17 @@ fn a_power_cut_at_any_turn_of_a_resize_loses_no_old_key() {
         assert_eq!(world.history.losses, 0);
     }
 }
+
+#[test]
+fn only_one_of_two_replicas_asks_for_votes() {
+    let mut world = World::new(Rng::new(1), 3, 3, Storage::Everysec);
+    world.write_rate = 60;
+    for _ in 0..12 {
+        world.heal();
+        world.run_for(2 * SECOND);
+        world.kill_redis(world.master_of(0).expect("a master"));
+        world.candidates.clear();
+        world.run_for(3 * SECOND);
+        world.check(world.candidates.len() == 1, "not exactly one replica has asked for votes");
+    }
+}
