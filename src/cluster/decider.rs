@@ -23,6 +23,7 @@ pub struct Decider {
     pub is_requested: bool,
     table: Unchanged<Table>,
     configuration: Unchanged<Configuration>,
+    current_epoch: Unchanged<u64>,
     wait: Unchanged<Wait>,
     /// `None` until the first state of the local Redis.
     master: Option<MasterHistory>,
@@ -47,6 +48,7 @@ impl Decider {
             is_requested: false,
             table: Unchanged(None),
             configuration: Unchanged(None),
+            current_epoch: Unchanged(None),
             wait: Unchanged(None),
             master: None,
             replica: None,
@@ -85,11 +87,12 @@ impl Decider {
         self.table.update(now, me.server().map(|server| &server.table));
         self.remember_nodes(me, others);
         self.configuration.update(now, Configuration::of(me).as_ref());
+        self.current_epoch.update(now, me.server().map(|server| &server.current_epoch));
         let history = self.master.get_or_insert_default();
         if let Some(server) = me.server() {
-            let age_needed = server.node_timeout.saturating_mul(2);
-            let stable = self.configuration.get(now).filter(|(_, age)| *age >= age_needed);
-            history.add(now, server, others, stable.map(|(it, _)| it));
+            let age = server.node_timeout.saturating_mul(2);
+            let epoch = self.current_epoch.if_older(now, age).copied();
+            history.add(now, server, others, self.configuration.if_older(now, age), epoch);
         }
         let mut decision = decide(&View {
             name: &self.name,
@@ -149,6 +152,10 @@ impl<T: Clone + PartialEq> Unchanged<T> {
         if self.0.as_ref().map(|(old, _)| old) != value {
             self.0 = value.map(|value| (value.clone(), now));
         }
+    }
+
+    fn if_older(&self, now: Duration, age: Duration) -> Option<&T> {
+        self.get(now).filter(|(_, actual)| *actual >= age).map(|(value, _)| value)
     }
 
     /// The value and its age.

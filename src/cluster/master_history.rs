@@ -17,7 +17,6 @@ const MAX_LAG: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
     owners: Vec<(NodeId, Slots)>,
-    current_epoch: u64,
     shards: Shard,
 }
 
@@ -28,11 +27,11 @@ impl Configuration {
         let owners = server.table.nodes().filter(|node| node.has_slots());
         let mut owners: Vec<_> = owners.map(|node| (node.id, node.slots.clone())).collect();
         owners.sort_by_key(|(id, _)| *id);
-        let (current_epoch, shards) = (server.current_epoch, report.shards);
+        let shards = report.shards;
         let is_resizing = server.table.marked_slot.is_some()
             || (server.migration_starter.is_some()
                 && !misplaced_slots(&server.table, shards).is_empty());
-        (!is_resizing).then_some(Configuration { owners, current_epoch, shards })
+        (!is_resizing).then_some(Configuration { owners, shards })
     }
 }
 
@@ -42,6 +41,8 @@ pub struct LastContact {
     pub at: Duration,
     /// The configuration of the master, if the replica had had the same for two node timeouts.
     pub stable: Option<Configuration>,
+    /// The current epoch of the master, on the same condition. Each vote raises it.
+    pub stable_epoch: Option<u64>,
     /// The nodes that the master reached.
     pub reached: Vec<NodeId>,
     /// Its sidecar has reported that it no longer runs.
@@ -76,14 +77,15 @@ impl MasterHistory {
         }
     }
 
-    /// Takes in the reports of a turn. `stable` is the replica's own configuration, if it has not
-    /// changed for two node timeouts.
+    /// Takes in the reports of a turn. `stable` and `stable_epoch` are the replica's own
+    /// configuration and current epoch, if they have not changed for two node timeouts.
     pub fn add(
         &mut self,
         now: Duration,
         me: &Server,
         others: &[&Report],
         stable: Option<&Configuration>,
+        stable_epoch: Option<u64>,
     ) {
         let Some(entry) = self.master.and_then(|id| me.table.get(id)) else { return };
         for report in others.iter().filter(|report| Some(report.ip) == entry.ip) {
@@ -97,6 +99,7 @@ impl MasterHistory {
             self.last_contact = LastContact {
                 at: now,
                 stable: Configuration::of(report).filter(|it| Some(it) == stable),
+                stable_epoch: stable_epoch.filter(|it| *it == master.current_epoch),
                 reached: reached.map(|node| node.id).collect(),
                 has_ended: false,
             };

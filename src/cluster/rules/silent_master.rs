@@ -55,7 +55,9 @@ impl Cluster<'_> {
         let is_stable = |pod: &Pod<'_>| {
             contact.stable.is_some() && Configuration::of(pod.report) == contact.stable
         };
-        let mut voters = self.pods.iter().filter(|pod| pod.node().has_slots());
+        let voters = self.pods.iter().filter(|pod| pod.node().has_slots());
+        let witnesses = || voters.clone().chain([&self.me]);
+        let has_voted = witnesses().any(|it| Some(it.server.current_epoch) != contact.stable_epoch);
         if !is_half {
             Some("they are more than half")
         } else if members.len() * 2 <= all_members {
@@ -68,10 +70,13 @@ impl Cluster<'_> {
             None
         } else if Configuration::of(self.me.report).is_none() {
             Some("a resize is under way, so they may count another majority")
-        } else if !(is_stable(&self.me) && voters.all(is_stable)) {
+        } else if !witnesses().all(is_stable) {
             Some(
                 "a master had just changed, or a node runs 0.2.0, so they may count another majority",
             )
+        } else if has_voted && !self.silent_nodes().all(Node::has_slots) {
+            // Only a replica can win a vote, and each one that answers shows that it has not.
+            Some("the masters have just held a vote, and a silent replica may have won it")
         } else {
             None
         }

@@ -102,6 +102,24 @@ fn any_one_of_three_machines_may_die() {
     run_seeds(lose_each_machine, 10, &[]);
 }
 
+/// The replica of the first master asks for votes in vain, which raises the current epoch.
+#[test]
+fn four_shards_survive_two_masters_that_die_one_after_the_other() {
+    for turns in 8..12 {
+        let mut world = World::on_three_machines(Rng::new(1), 4, 2);
+        world.settle();
+        let [first, second] = [0, 1].map(|shard| world.master_of(shard).expect("a master"));
+        let replica = world.others_of_shard(first)[0];
+        world.kill_pod(first);
+        world.run_for(turns * TURN);
+        world.kill_pod(second);
+        world.elect(replica);
+        world.run_for(5 * NODE_TIMEOUT);
+        world.check(world.takes_all_writes(), "no replica has taken over");
+        world.heal();
+    }
+}
+
 /// The sidecars still have the number from before a third node joined each shard.
 #[test]
 fn neither_of_two_equal_sides_takes_over_while_the_shards_get_more_nodes() {

@@ -541,7 +541,7 @@ impl World {
         self.ping_all(index);
     }
 
-    fn elect(&mut self, index: usize) {
+    pub fn elect(&mut self, index: usize) {
         let Some(redis) = self.reachable(index) else { return };
         let master = redis.me().master().and_then(|id| redis.table().get(id));
         let Some(master) = master.filter(|master| master.has_slots()) else { return };
