@@ -108,6 +108,9 @@ pub struct Server {
     pub refusal: Option<Refusal>,
     /// `cluster-replica-no-failover` is off.
     pub electable: bool,
+    /// A command waits in this replica that forbids its election if the sidecar falls silent.
+    #[serde(default)]
+    pub has_timer: bool,
     /// After a full sync the volume has the old data until the AOF is rewritten.
     pub rewriting_aof: bool,
     /// `None` without a volume.

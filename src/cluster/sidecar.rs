@@ -214,7 +214,7 @@ impl Sidecar {
             redis = RedisState::Silent;
         }
         self.redis.read_volume(&mut redis).await;
-        self.redis.renew_election_timer(&redis).await;
+        self.redis.renew_election_timer(&mut redis).await;
         let mut report = Report {
             version: REPORT_VERSION,
             cluster: self.settings.cluster.name.as_str().to_owned(),
@@ -291,7 +291,7 @@ impl Sidecar {
         let notes: Vec<Problem> = expiring
             .into_iter()
             .chain(volume.and_then(LocalVolume::note))
-            .chain(self.redis.missing_rights())
+            .chain(self.redis.timer_problem())
             .collect();
         for what in settings.iter().chain(&notes).filter(|it| !self.logged.contains(it)) {
             tracing::warn!(event = "setting_warning", what = &**what, "a setting needs attention");

@@ -176,11 +176,11 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         means "the sidecar cannot note on the volume how recent the AOF is, so a pod with older data may become the master after an outage"
         advice "mount the volume of Redis at that path in the container of the sidecar, or set `--data-dir`"
         see "reference/cluster.md#which-copy-wins";
-    ClusterRightsMissing "cluster-rights-missing" Risk
-        says "the Redis user of the sidecar lacks rights for its guards"
-        means "Redis was started with the script of version 0.2.0, so a replica that was suspended can be elected although it lacks recent writes"
-        advice "upgrade the chart together with the image, so that Redis starts with the `start-redis.sh` of this version"
-        see "reference/redis.md#a-node-of-a-cluster";
+    ClusterReplicaUnguarded "cluster-replica-unguarded" Risk
+        says "the sidecar cannot keep its guard against an outdated election in this replica: {}"
+        means "a blocked `XREAD` of the sidecar keeps a replica that was suspended from being elected with old data. Without it, only the sidecar starts a failover, which can take one `cluster-node-timeout` longer"
+        advice "if the Redis of POD accepts no further connection, close idle clients or raise `maxclients`. If a right is missing, upgrade the chart together with the image, so that Redis starts with the `start-redis.sh` of this version"
+        see "reference/cluster.md#what-the-sidecar-corrects";
     ClusterSameMachine "cluster-same-machine" Risk
         says "the death of the machine {} would stop {}"
         means "too many masters, or all pods of a shard, run on one Kubernetes node"

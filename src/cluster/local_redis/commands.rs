@@ -44,7 +44,7 @@ pub(super) fn commands(
             format!("{}CLUSTER REPLICATE {master}", if *discard { "FLUSHALL ASYNC\n" } else { "" })
         }
         Action::OpenAsMaster { .. } | Action::OpenAsReplica => {
-            format!("CONFIG SET {port_setting} {port} {NO_FAILOVER} no")
+            format!("CONFIG SET {port_setting} {port}")
         }
         Action::Claim { add, release, .. } => {
             let change = |command, slots: &Slots| match slots.is_empty() {

@@ -178,17 +178,15 @@ impl LocalRedis {
         }
     }
 
-    pub async fn renew_election_timer(&mut self, state: &RedisState) {
+    pub async fn renew_election_timer(&mut self, state: &mut RedisState) {
         if let RedisState::Running(server) = state {
             let connector = self.local_connector(server.open);
-            let _ =
-                timeout(REPLY_TIMEOUT.get(), self.election_timer.renew(server, &connector)).await;
+            server.has_timer = self.election_timer.renew(server, &connector).await;
         }
     }
 
-    /// The start script of 0.2.0 gives the sidecar's user too few rights.
-    pub fn missing_rights(&self) -> Option<Problem> {
-        self.election_timer.is_denied.then(|| Problem::new(Code::ClusterRightsMissing, &[]))
+    pub fn timer_problem(&self) -> Option<Problem> {
+        self.election_timer.problem()
     }
 
     /// The likely cause of a batch that Valkey has ended. Its I/O threads send new writes while the
@@ -303,6 +301,7 @@ impl LocalRedis {
             offset,
             link: link(&info),
             electable: config.is(NO_FAILOVER, "no"),
+            has_timer: false,
             replid: Some(info.text("master_replid").to_owned()),
             current_epoch: cluster.number("cluster_current_epoch").unwrap_or(0),
             master_ip: info.text("master_host").parse().ok(),

@@ -153,7 +153,7 @@ impl fmt::Display for Action {
         match self {
             Action::Meet { member, ip } => write!(f, "meet {member} at {ip}"),
             Action::SetElectable(true) => write!(f, "allow the election of this current copy"),
-            Action::SetElectable(false) => write!(f, "forbid the election of this outdated copy"),
+            Action::SetElectable(false) => write!(f, "forbid the election of this copy"),
             Action::SetRedirects(Redirects::Names) => write!(f, "redirect clients to names"),
             Action::SetRedirects(Redirects::Addresses) => {
                 write!(f, "redirect clients to addresses: a node has no name")

@@ -21,7 +21,9 @@ impl<'a> Cluster<'a> {
         // it without its last writes.
         let server = self.me.server;
         let has_returned = self.open_master().is_some_and(|master| !self.me.has_met(master));
-        let electable = server.is_current() && (server.electable || !has_returned);
+        // Without the timer, the sidecar still asks for votes itself when the master fails.
+        let is_guarded = server.is_master() || server.has_timer;
+        let electable = server.is_current() && is_guarded && (server.electable || !has_returned);
         if server.electable != electable {
             decision.actions.push(Action::SetElectable(electable));
         }

@@ -428,3 +428,24 @@ fn only_one_of_two_replicas_asks_for_votes() {
         world.check(world.candidates.len() == 1, "not exactly one replica has asked for votes");
     }
 }
+
+#[test]
+fn a_replica_at_maxclients_is_only_elected_by_its_sidecar() {
+    for is_suspended in [true, false] {
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
+        (world.pods[replica].refuses_clients, world.redis(replica).timer) = (true, None);
+        world.run_for(SECOND);
+        if is_suspended {
+            world.suspend(replica);
+            world.run_for(2 * MAX_REPLICA_AGE);
+        }
+        world.kill_pod(master);
+        world.run_for(2 * redis::NODE_TIMEOUT);
+        world.wake_redis(replica);
+        world.run_for(SECOND);
+        world.pods[replica].sidecar_hangs = false;
+        world.run_for(2 * redis::NODE_TIMEOUT);
+        assert_eq!(world.master_of(0), (!is_suspended).then_some(replica));
+        world.heal();
+    }
+}

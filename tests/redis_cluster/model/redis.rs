@@ -278,6 +278,7 @@ impl Redis {
                 Some(at) => Link::Down((now - at).as_secs()),
             },
             electable: self.electable,
+            has_timer: self.timer.is_some(),
             replid: Some(self.replids[0].to_string()),
             current_epoch: self.disk.current_epoch,
             master_ip: master.and_then(|master| master.ip),

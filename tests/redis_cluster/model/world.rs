@@ -323,7 +323,7 @@ impl World {
             redis.timer = None;
         } else if redis.timer.take_if(|end| now >= *end).is_some() {
             redis.electable = false;
-        } else if can_renew && redis.open && redis.electable && redis.cluster_ok(now) {
+        } else if can_renew && redis.open && redis.cluster_ok(now) {
             redis.timer = Some(now + 4 * NODE_TIMEOUT);
         }
     }
@@ -451,9 +451,7 @@ impl World {
             }
             Action::SetElectable(electable) => redis.electable = *electable,
             Action::Close => (redis.open, redis.electable) = (false, false),
-            Action::OpenAsMaster { .. } | Action::OpenAsReplica => {
-                (redis.open, redis.electable) = (true, true)
-            }
+            Action::OpenAsMaster { .. } | Action::OpenAsReplica => redis.open = true,
             Action::Follow { master, discard, .. } => {
                 if *discard {
                     redis.keys = Keys::default();
