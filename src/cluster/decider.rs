@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::absences::Absences;
 use crate::identity::{ClusterName, NodeId};
 use crate::master_history::{Configuration, MasterHistory};
 use crate::report::{RedisState, Report, Server};
@@ -31,6 +32,7 @@ pub struct Decider {
     replica: Option<Box<Server>>,
     /// The last failover that it has asked for waits for all writes of its master.
     is_switching_over: bool,
+    absences: Absences,
     batch: BatchAttempts,
     /// Recent actions, each with the time from which it may be repeated.
     recent: Vec<(Action, Duration)>,
@@ -53,6 +55,7 @@ impl Decider {
             master: None,
             replica: None,
             is_switching_over: false,
+            absences: Absences::default(),
             batch: BatchAttempts::default(),
             recent: vec![],
         }
@@ -68,9 +71,11 @@ impl Decider {
         let RedisState::Running(server) = &mut me.redis else {
             if me.redis != RedisState::Silent {
                 (self.master, self.replica) = (Some(MasterHistory::default()), None);
+                self.absences = Absences::default();
             }
             return false;
         };
+        self.absences.observe(now, server);
         let history = self.master.get_or_insert_with(|| MasterHistory::resume(now, server));
         let mut is_caught_up =
             |it: &Server| history.is_caught_up(now, it, members, self.report_life);
@@ -94,6 +99,9 @@ impl Decider {
             let epoch = self.current_epoch.if_older(now, age).copied();
             history.add(now, server, others, self.configuration.if_older(now, age), epoch);
         }
+        // A replica may have read the last report before the absence when it was about to expire.
+        let max_age = me.server().map_or(Duration::ZERO, Server::max_replica_age);
+        let absent = self.absences.longer_than(now, max_age + 2 * self.report_life);
         let mut decision = decide(&View {
             name: &self.name,
             nodes_per_shard: self.nodes_per_shard,
@@ -105,6 +113,7 @@ impl Decider {
             is_requested: self.is_requested,
             last_contact: &history.last_contact,
             contact_age: now.saturating_sub(history.last_contact.at),
+            absent: &absent,
             batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),
@@ -126,6 +135,7 @@ impl Decider {
             }
         }
         self.is_switching_over &= self.replica.is_some();
+        self.absences.update(&decision.actions);
         self.batch.update(now, me.server(), &decision.actions);
         decision
     }

@@ -18,6 +18,7 @@
 //!
 //! `start-redis.sh` starts a Redis with the settings that the rules rely on.
 
+mod absences;
 pub mod backup;
 pub mod check;
 pub mod decider;

@@ -95,6 +95,12 @@ impl MasterHistory {
             let Some(master) = report.server().filter(is_master) else { continue };
             let (replid, offset) = (master.replid.clone(), master.offset);
             self.positions.push_back(ReportedPosition { reported_at: now, replid, offset });
+            // Such a master may reopen after a restart without asking this replica. The replica
+            // would still reach the positions of a master that gets no writes.
+            let myself = master.table.get(me.table.myself.id);
+            if myself.is_some_and(|it| master.serves_without(it) || master.has_excluded(it)) {
+                (self.positions, self.reached) = (VecDeque::new(), None);
+            }
             let reached = master.table.nodes().filter(|node| !node.is_suspected());
             self.last_contact = LastContact {
                 at: now,

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::Shard;
 use crate::master_change::MasterChange;
-use crate::table::Table;
+use crate::table::{Node, Table};
 
 /// The version of the reports and rules. Nodes of version 0 keep no record.
 pub const REPORT_VERSION: u32 = 1;
 /// A master pings its replicas every second, and Redis rounds the time to whole seconds. A replica
 /// that has heard nothing for longer than this misses writes, unless its master is dead.
-const MAX_SILENCE_IN_SYNC: u64 = 2;
+pub(crate) const MAX_SILENCE_IN_SYNC: u64 = 2;
 /// `cluster-replica-validity-factor`. Redis holds no election for a replica that has not heard from
 /// its master for this many node timeouts and one more. That leaves time for a second vote, which
 /// follows four node timeouts after a split one.
@@ -118,6 +118,9 @@ pub struct Server {
     pub fsync: Option<Fsync>,
     /// Seconds since the slowest connected replica acknowledged.
     pub replica_lag: u64,
+    /// The addresses of the replicas that have just acknowledged. `None` up to version 0.3.0.
+    #[serde(default)]
+    pub acknowledging: Option<Vec<IpAddr>>,
     /// The offset when the slots of this node last changed.
     pub slots_offset: u64,
     /// `None` if the server cannot move slots atomically.
@@ -286,6 +289,25 @@ impl Server {
     /// Whether a write to a slot of this node succeeds.
     pub fn takes_writes(&self) -> bool {
         self.open && self.cluster_ok && self.refusal.is_none()
+    }
+
+    /// Whether this master has contact with a node, over the bus or as its replica. A replica at an
+    /// address that the table does not explain could be any node.
+    pub fn hears(&self, node: &Node) -> bool {
+        let address = |it: &Node| it.ip.filter(|_| !it.is_suspected());
+        let is_explained = |ip: &IpAddr| self.table.nodes().any(|it| address(it) == Some(*ip));
+        address(node).is_some()
+            || !self.acknowledging.as_ref().is_some_and(|all| all.iter().all(is_explained))
+    }
+
+    /// Whether this master serves with a majority, and without that node.
+    pub fn serves_without(&self, node: &Node) -> bool {
+        self.open && self.cluster_ok && self.table.myself.has_slots() && !self.hears(node)
+    }
+
+    /// Whether the record of this master lists that node as absent.
+    pub fn has_excluded(&self, node: &Node) -> bool {
+        self.record.as_ref().is_some_and(|record| record.absent.contains(&node.id.to_string()))
     }
 
     /// Whether this replica has the stream of its master up to this offset.

@@ -31,7 +31,8 @@ use self::volume::LocalVolume;
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
 use crate::report::{
-    Fsync, Libraries, Link, MigrationSide, Redirects, RedisState, Refusal, Server, VALIDITY_FACTOR,
+    Fsync, Libraries, Link, MAX_SILENCE_IN_SYNC, MigrationSide, Redirects, RedisState, Refusal,
+    Server, VALIDITY_FACTOR,
 };
 use crate::rules::{Action, misplaced_slots};
 use crate::settings::{NodeSettings, connector};
@@ -312,6 +313,7 @@ impl LocalRedis {
             rewriting_aof,
             fsync: self.has_aof.then(|| fsync(&config)),
             replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
+            acknowledging: Some(acknowledging(&info)),
             slots_offset: self.slots_since.insert(since).1,
             migration_starter: None,
             migrating: false,
@@ -473,6 +475,15 @@ fn link(info: &Fields<'_>) -> Link {
         return Link::Up(info.number("master_last_io_seconds_ago").unwrap_or(0));
     }
     info.number("master_link_down_since_seconds").map_or(Link::Never, Link::Down)
+}
+
+fn acknowledging(info: &Fields<'_>) -> Vec<IpAddr> {
+    let replicas = (0..info.number("connected_slaves").unwrap_or(0)).filter_map(|number| {
+        let replica = Fields::of_line(info.text(&format!("slave{number}")));
+        let is_recent = replica.number("lag") <= Some(MAX_SILENCE_IN_SYNC);
+        replica.text("ip").parse().ok().filter(|_| is_recent && replica.is("state", "online"))
+    });
+    replicas.collect()
 }
 
 fn fsync(config: &Fields<'_>) -> Fsync {

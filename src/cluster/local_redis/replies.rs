@@ -51,6 +51,11 @@ impl<'a> Fields<'a> {
         Fields(text.lines().filter_map(|line| line.split_once(':')).collect())
     }
 
+    /// A value of `INFO` such as `ip=10.0.0.1,lag=0`.
+    pub(super) fn of_line(line: &'a str) -> Fields<'a> {
+        Fields(line.split(',').filter_map(|part| part.split_once('=')).collect())
+    }
+
     pub(super) fn of_config(words: &'a [String]) -> Fields<'a> {
         Fields(words.chunks_exact(2).map(|pair| (pair[0].as_str(), pair[1].as_str())).collect())
     }

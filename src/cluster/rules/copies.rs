@@ -4,9 +4,11 @@
 //! So within one term no replica outranks the master, whose disk has the most.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::{Action, Cluster, Decision, Pod, Wait, require};
 use crate::report::ShardRecord;
+use crate::table::Node;
 
 impl Cluster<'_> {
     pub(super) fn record(&self, decision: &mut Decision) {
@@ -18,7 +20,7 @@ impl Cluster<'_> {
             announced
                 .filter(|it| server.has_reached(Some(&it.replid), it.offset) && server.is_linked())
                 .filter(|it| it.was_master && !server.rewriting_aof)
-                .map(|record| ShardRecord { was_master: false, ..record })
+                .map(|record| ShardRecord { was_master: false, absent: Vec::new(), ..record })
         };
         if record.is_some() && record != server.record {
             decision.actions.push(Action::Record(record));
@@ -37,7 +39,15 @@ impl Cluster<'_> {
                 records.map(|record| record.term).max().unwrap_or(0).saturating_add(1)
             }
         };
-        Some(ShardRecord { epoch, term, replid, offset: server.offset, was_master: true })
+        // A restart ends no absence, but a new epoch may follow a time as a replica.
+        let has_same_epoch = server.record.as_ref().is_some_and(|last| last.epoch == epoch);
+        let is_absent = |node: &&Node| {
+            self.view.absent.contains(&node.id)
+                || (has_same_epoch && server.has_excluded(node) && !server.hears(node))
+        };
+        let absent = server.table.others.iter().filter(is_absent).map(|it| it.id.to_string());
+        let (offset, absent) = (server.offset, absent.collect());
+        Some(ShardRecord { epoch, term, replid, offset, was_master: true, absent })
     }
 
     /// Succeeds if no member has a current copy, and this one has the best of all others.
@@ -48,7 +58,8 @@ impl Cluster<'_> {
         {
             return Err(Wait::RunningCopy(current.member().to_owned()));
         }
-        require(self.shard_has_loaded(self.shard()), Wait::AllMembers(self.shard()))?;
+        let has_all = self.shard_has_loaded(self.shard()) || self.needs_no_silent_member();
+        require(has_all, Wait::AllMembers(self.shard()))?;
         if let Some(pod) = members().find(|pod| pod.server.withheld.is_some()) {
             return Err(Wait::Withheld(pod.member().to_owned()));
         }
@@ -67,6 +78,23 @@ impl Cluster<'_> {
             Some(best) => Err(Wait::BetterCopy(best.member().to_owned())),
             None => Ok(()),
         }
+    }
+
+    /// Whether this former master can prove that no silent member has taken over, or can do so: its
+    /// record lists them all as absent, and most masters know no later owner of its slots.
+    fn needs_no_silent_member(&self) -> bool {
+        let (server, me) = (self.me.server, self.me.node());
+        let is_own = |it: &ShardRecord| it.epoch == me.epoch && !it.absent.is_empty();
+        let is_successor = |it: &Node| it.has_slots() && it.epoch > me.epoch && it.id != me.id;
+        let entries = || self.pods.iter().flat_map(|pod| pod.table().nodes());
+        let shards = |nodes: &mut dyn Iterator<Item = &Node>| {
+            nodes.filter(|it| it.has_slots()).map(Node::shard).collect::<BTreeSet<_>>().len()
+        };
+        me.has_slots()
+            && server.record.as_ref().is_some_and(is_own)
+            && self.silent_nodes().all(|it| it.shard() != me.shard() || server.has_excluded(it))
+            && !entries().any(|it| it.shard() == me.shard() && is_successor(it))
+            && shards(&mut self.pods.iter().map(|pod| pod.node())) * 2 > shards(&mut entries())
     }
 
     /// Whether the shard has had a later master than this node's. After a partition in a resize, the

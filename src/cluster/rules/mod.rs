@@ -55,6 +55,8 @@ pub struct View<'a> {
     pub last_contact: &'a LastContact,
     /// The time since the last report of this replica's master.
     pub contact_age: Duration,
+    /// The nodes that this master has served without for so long that they cannot be current.
+    pub absent: &'a [NodeId],
     pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.
     pub table_age: Duration,

@@ -45,6 +45,10 @@ pub struct ShardRecord {
     pub offset: u64,
     /// The master has writes beyond its record.
     pub was_master: bool,
+    /// The IDs of the nodes that this master has served without for so long that they cannot be
+    /// current. They do not become current again while a record lists them.
+    #[serde(default)]
+    pub absent: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -266,7 +270,7 @@ pub fn start_failure(dir: &Path) -> Option<Problem> {
 }
 
 impl From<Record> for ShardRecord {
-    fn from(Record { position, was_master, .. }: Record) -> ShardRecord {
+    fn from(Record { position, was_master, members, .. }: Record) -> ShardRecord {
         let Position { replid, term, offset, epoch, .. } = position;
         ShardRecord {
             epoch: epoch.0,
@@ -274,6 +278,7 @@ impl From<Record> for ShardRecord {
             replid: replid.to_string(),
             offset,
             was_master,
+            absent: members,
         }
     }
 }
@@ -293,7 +298,7 @@ impl From<ShardRecord> for Record {
             last_write: Term::default(),
             tolerated_losses: 0,
             counts_until: None,
-            members: Vec::new(),
+            members: record.absent,
             writes: WriteLevel::Written,
         }
     }

@@ -449,3 +449,43 @@ fn a_replica_at_maxclients_is_only_elected_by_its_sidecar() {
         world.heal();
     }
 }
+
+/// Returns whether the master has reopened after its restart, while its replica is away.
+fn reopens(world: &mut World, master: usize) -> bool {
+    world.kill_pod(master);
+    world.start(master);
+    world.run_for(5 * redis::NODE_TIMEOUT);
+    world.master_of(0) == Some(master)
+}
+
+#[test]
+fn a_master_that_has_long_served_without_its_replica_reopens_without_it() {
+    for (absence, expected) in [(4 * redis::NODE_TIMEOUT, false), (10 * redis::NODE_TIMEOUT, true)]
+    {
+        let (mut world, master, replica) = calm_world(Storage::Always);
+        world.kill_pod(replica);
+        world.run_for(absence);
+        assert_eq!([(); 2].map(|()| reopens(&mut world, master)), [expected; 2]);
+        world.heal();
+        world.kill_pod(replica);
+        assert!(!reopens(&mut world, master), "the replica is still listed after its return");
+        world.heal();
+        assert_eq!((world.history.losses, world.data_losses), (0, 0));
+    }
+}
+
+/// The replica returns in any turn around the one in which its master lists it, and the master gets
+/// no writes. So only the rules keep that replica from being current.
+#[test]
+fn a_replica_is_never_current_while_the_disk_of_its_master_lists_it() {
+    for turns in 76..92 {
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
+        world.write_rate = 0;
+        world.disk_turns = &[6];
+        world.pods[replica].cut_off = true;
+        world.run_for(turns * TURN);
+        world.pods[replica].cut_off = false;
+        world.heal();
+        assert_eq!(world.master_of(0), Some(master));
+    }
+}

@@ -263,7 +263,7 @@ impl Redis {
         }
     }
 
-    pub fn report(&self, now: Duration, starter: MigrationSide) -> Server {
+    pub fn report(&self, now: Duration, starter: MigrationSide, replicas: Vec<IpAddr>) -> Server {
         let master = self.me().master().and_then(|id| self.table().get(id));
         Server {
             open: self.open,
@@ -289,6 +289,7 @@ impl Redis {
             rewriting_aof: matches!(self.aof, AofState::Rewriting(_)),
             fsync: self.fsync,
             replica_lag: 0,
+            acknowledging: Some(replicas),
             slots_offset: 0,
             migration_starter: Some(starter),
             migrating: self.migration.is_some(),

@@ -97,6 +97,8 @@ pub struct World {
     pub storage: Storage,
     /// The writes that clients attempt in ten turns.
     pub write_rate: u64,
+    /// The turns that a disk may need for a record.
+    pub disk_turns: &'static [u32],
     pub history: History,
     pub partition: Partition,
     /// Begins when the next node has taken slots, before that node can tell any other.
@@ -128,6 +130,7 @@ impl World {
             nodes_per_shard,
             storage,
             write_rate: 20,
+            disk_turns: &[0, 0, 0, 1, 3],
             history: History::default(),
             partition: Partition::default(),
             partition_at_change: None,
@@ -312,6 +315,22 @@ impl World {
         servers.iter().for_each(|index| self.write_aof(*index));
         sidecars.iter().for_each(|index| self.write_record(*index));
         self.note_writes(&written);
+        sidecars.iter().for_each(|index| self.check_absence(*index));
+    }
+
+    /// The proof with which a master reopens alone rests on this.
+    fn check_absence(&self, index: usize) {
+        let report = self.pods[index].sidecar.as_ref().and_then(|it| it.reports.front());
+        let Some(server) = report.and_then(|it| it.server()).filter(|it| it.is_current()) else {
+            return;
+        };
+        let me = &server.table.myself;
+        let disks = self.pods.iter().filter_map(Pod::disk);
+        let lists_me = |it: &Disk| {
+            Some(it.table.myself.id) == me.master()
+                && it.record.as_ref().is_some_and(|it| it.absent.contains(&me.id.to_string()))
+        };
+        self.check(!{ disks }.any(lists_me), "a replica is current, but listed as absent");
     }
 
     /// The blocked read of `local_redis/election_timer.rs`.
@@ -374,6 +393,9 @@ impl World {
     }
 
     fn publish(&mut self, index: usize) {
+        let is_replica =
+            |it: &usize| self.reachable(*it).is_some_and(|it| it.source == Some(index));
+        let replicas = self.indexes().filter(is_replica).map(|it| self.pods[it].ip()).collect();
         let pod = &mut self.pods[index];
         let (ip, member) = (pod.ip(), pod.name());
         let Some(sidecar) = &mut pod.sidecar else { return };
@@ -392,7 +414,9 @@ impl World {
                 None => RedisState::Gone,
                 Some(_) if pod.redis_hangs => RedisState::Silent,
                 Some(redis) if redis.loaded_at > self.now => RedisState::Loading { open: false },
-                Some(redis) => RedisState::Running(redis.report(self.now, self.starter).into()),
+                Some(redis) => {
+                    RedisState::Running(redis.report(self.now, self.starter, replicas).into())
+                }
             },
             waiting: None,
             warning: None,
@@ -427,7 +451,7 @@ impl World {
                 self.note(index, action);
             }
             if let Action::Record(record) = action {
-                let disk_time = TURN * self.rng.pick(&[0, 0, 0, 1, 3]) * self.has_volumes().into();
+                let disk_time = TURN * self.rng.pick(self.disk_turns) * self.has_volumes().into();
                 sidecar.orders.truncate(1);
                 sidecar.orders.push_back((record.clone(), self.now + disk_time));
             }

@@ -1,0 +1,50 @@
+//! For how long a master has served without each other node of its shard. Once such a node can no
+//! longer be current, the master lists it in its record, and need not wait for it after a restart.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::identity::NodeId;
+use crate::report::{Server, ShardRecord};
+use crate::rules::Action;
+
+#[derive(Default)]
+pub(crate) struct Absences {
+    since: BTreeMap<NodeId, Duration>,
+    /// The last record that lists a node, until the disk shows a later one.
+    ordered: Option<ShardRecord>,
+}
+
+impl Absences {
+    /// Takes each state of the local Redis before it is published.
+    pub fn observe(&mut self, now: Duration, me: &mut Server) {
+        let others = me.table.others.iter().filter(|it| it.shard() == me.table.myself.shard());
+        let absent = others.filter(|node| me.serves_without(node));
+        self.since = absent.map(|it| (it.id, *self.since.get(&it.id).unwrap_or(&now))).collect();
+
+        // A node must learn that it is listed before the disk has that, and until the disk lacks it.
+        let position = |it: &ShardRecord| (it.epoch, it.term, it.offset);
+        self.ordered.take_if(|ordered| me.record.as_ref().map(position) > Some(position(ordered)));
+        if let Some((record, ordered)) = me.record.as_mut().zip(self.ordered.as_ref()) {
+            record.absent.extend(ordered.absent.iter().cloned());
+            record.absent.sort();
+            record.absent.dedup();
+        }
+    }
+
+    /// Takes the result of a turn.
+    pub fn update(&mut self, actions: &[Action]) {
+        for action in actions {
+            if let Action::Record(Some(record)) = action
+                && !record.absent.is_empty()
+            {
+                self.ordered = Some(record.clone());
+            }
+        }
+    }
+
+    /// The nodes that have been absent for longer than `duration`.
+    pub fn longer_than(&self, now: Duration, duration: Duration) -> Vec<NodeId> {
+        self.since.iter().filter(|(_, since)| now > **since + duration).map(|(id, _)| *id).collect()
+    }
+}
