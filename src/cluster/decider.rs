@@ -30,8 +30,8 @@ pub struct Decider {
     master: Option<MasterHistory>,
     /// The last state of the local Redis, while it is a replica.
     replica: Option<Box<Server>>,
-    /// The last failover that it has asked for waits for all writes of its master.
-    is_switching_over: bool,
+    /// The last failover that it has asked for is no worse than one to a current replica.
+    is_failover_safe: bool,
     absences: Absences,
     batch: BatchAttempts,
     /// Recent actions, each with the time from which it may be repeated.
@@ -54,7 +54,7 @@ impl Decider {
             wait: Unchanged(None),
             master: None,
             replica: None,
-            is_switching_over: false,
+            is_failover_safe: false,
             absences: Absences::default(),
             batch: BatchAttempts::default(),
             recent: vec![],
@@ -81,7 +81,7 @@ impl Decider {
             |it: &Server| history.is_caught_up(now, it, members, self.report_life);
         let before = self.replica.take().filter(|_| server.table.myself.has_slots());
         let has_lost_data =
-            before.is_some_and(|it| !(it.open && is_caught_up(&it))) && !self.is_switching_over;
+            before.is_some_and(|it| !(it.open && is_caught_up(&it))) && !self.is_failover_safe;
         server.caught_up = Some(is_caught_up(server));
         self.replica = (!server.is_master()).then(|| server.clone());
         has_lost_data
@@ -126,15 +126,19 @@ impl Decider {
         self.recent.extend(decision.actions.iter().map(|it| (it.clone(), now + it.repeat_after())));
         for action in &decision.actions {
             if let Action::Failover(reason) = action {
-                self.is_switching_over = matches!(
-                    reason,
-                    FailoverReason::MasterStops
-                        | FailoverReason::DiskFails
-                        | FailoverReason::Requested
-                );
+                // A master only rescues its files for a replica that has all that it has recorded.
+                let mut members = others.iter().filter(|it| it.shard == me.shard);
+                self.is_failover_safe = members
+                    .any(|it| it.server().is_some_and(|it| it.is_rescued))
+                    || matches!(
+                        reason,
+                        FailoverReason::MasterStops
+                            | FailoverReason::DiskFails
+                            | FailoverReason::Requested
+                    );
             }
         }
-        self.is_switching_over &= self.replica.is_some();
+        self.is_failover_safe &= self.replica.is_some();
         self.absences.update(&decision.actions);
         self.batch.update(now, me.server(), &decision.actions);
         decision

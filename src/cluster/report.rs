@@ -100,6 +100,14 @@ pub struct Server {
     /// How recent the copy is, as its own node has noted it: on its volume, or else in the sidecar.
     #[serde(default)]
     pub record: Option<ShardRecord>,
+    /// This Redis has only what it has loaded from an AOF with `everysec`, and that AOF ends within
+    /// seconds after the record. So a replica that has reached the record lacks next to nothing, and
+    /// may have writes that a power cut has taken from this disk.
+    #[serde(default)]
+    pub ends_at_record: bool,
+    /// That AOF has been kept under `rescued/`, so such a replica may replace it.
+    #[serde(default)]
+    pub is_rescued: bool,
     /// Why this copy must not become the master: its volume may have more than Redis has loaded.
     #[serde(default)]
     pub withheld: Option<String>,

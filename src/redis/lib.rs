@@ -63,6 +63,6 @@ pub use timing::{
     MIN_RESYNC_BACKOFF, REPLY_TIMEOUT,
 };
 pub use volume::{
-    AOF_SETTINGS, FirstRewrite, ShardRecord, ShardVolume, ShardVolumeState, VolumeReport,
-    examine_volume, replay_problem, start_failure,
+    AOF_SETTINGS, FirstRewrite, ShardOrder, ShardRecord, ShardVolume, ShardVolumeState,
+    VolumeReport, examine_volume, replay_problem, start_failure,
 };

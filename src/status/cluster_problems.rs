@@ -67,12 +67,22 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         advice "run `redis-hive status` in the pod that the message names, and follow the advice about its files"
         see "reference/cluster.md#which-copy-wins"
         because DataNotLoaded LoadIncomplete ClusterVolumeUnusable;
+    ClusterIncomparable "cluster-incomparable" Outage
+        says "the shard waits for a person, because either the disk of its master or a running replica has the newer data"
+        means "the master has restarted with `appendfsync everysec`, so its disk may lack its last two seconds. The replica has kept running, but no state file shows whether it was in sync. It either has these seconds, or is older by any amount"
+        advice "look in `kubectl logs -c redis` of the replica whether it was connected when the master ended. If it was not, or if you can do without those seconds, delete the pod of the replica, and the disk of the master wins. If it was, run `CLUSTER FAILOVER TAKEOVER` at the Redis of the replica, which replaces the data of the master"
+        see "reference/cluster.md#which-copy-wins";
+    ClusterRescueFails "cluster-rescue-fails" Outage
+        says "the AOF of this former master cannot be saved to `rescued/`: {}"
+        means "a replica that has kept running is about to replace this data. It waits until the files are saved, because they may have the last writes"
+        advice "free space on the volume of POD, or make the volumes larger"
+        see "reference/cluster.md#which-copy-wins";
     ClusterFailover "cluster-failover" Outage
         says "a replica is about to replace a master that is dead or silent"
         means "the shard takes no writes until the replica has taken over, which normally takes a few seconds"
         advice "wait. If this lasts for a minute, read why the failover fails: `kubectl logs POD -c redis`"
         see "operate/cluster.md#what-can-be-lost"
-        because ClusterPodMissing RedisCannotStart ClusterRedisGone ClusterRedisSilent;
+        because ClusterRescueFails ClusterPodMissing RedisCannotStart ClusterRedisGone ClusterRedisSilent;
     ClusterDiskFails "cluster-disk-fails" Outage
         says "Redis cannot write its AOF, and refuses writes with MISCONF"
         means "the volume of this master is full, read-only or broken. A replica takes over if one is in sync"

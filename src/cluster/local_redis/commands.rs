@@ -35,7 +35,7 @@ pub(super) fn commands(
         Action::Close => format!(
             "CONFIG SET {port_setting} {side_port} {NO_FAILOVER} yes\nCLIENT KILL TYPE normal"
         ),
-        Action::Record(_) | Action::CopyLibraries(_) => String::new(),
+        Action::Record(_) | Action::Rescue | Action::CopyLibraries(_) => String::new(),
         Action::DismissSource(source) => {
             format!("ACL DELUSER {}", cluster.name.replication_user(*source))
         }

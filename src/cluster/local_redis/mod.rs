@@ -17,8 +17,8 @@ use hive_redis::client::{
     BusyReason, ConnectError, Connector, RedisAccess, RedisConnection, RedisReply,
 };
 use hive_redis::{
-    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, FirstRewrite, UserSync,
-    allows_anonymous_access, inspected_settings, setting_warnings,
+    ACL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CertificateReload, FirstRewrite, ShardOrder,
+    UserSync, allows_anonymous_access, inspected_settings, setting_warnings,
 };
 use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
@@ -49,12 +49,13 @@ const NO_FAILOVER: &str = "cluster-replica-no-failover";
 const ENDPOINT_TYPE: &str = "cluster-preferred-endpoint-type";
 const IO_THREADS: &str = "io-threads";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
+const TIMESTAMPS: &str = "aof-timestamp-enabled";
 const FSYNC: &str = "appendfsync";
 /// A setting and its value, by which any later sidecar knows that `always` is not the user's choice.
 /// It has no effect, because `cluster-allow-replica-migration` is off.
 const RESIZE_MARKER: [&str; 2] = ["cluster-migration-barrier", "16384"];
 /// The settings that each turn reads.
-const READ_SETTINGS: [&str; 9] = [
+const READ_SETTINGS: [&str; 10] = [
     "CONFIG",
     "GET",
     NO_FAILOVER,
@@ -64,6 +65,7 @@ const READ_SETTINGS: [&str; 9] = [
     IO_THREADS,
     FSYNC,
     RESIZE_MARKER[0],
+    TIMESTAMPS,
 ];
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
 
@@ -81,6 +83,8 @@ pub(crate) struct LocalRedis {
     /// When the libraries were last read, their number then, and the result.
     libraries: Option<(Instant, u64, Option<Libraries>)>,
     has_aof: bool,
+    /// With `everysec`, the AOF shows how long Redis has written after a record of this time.
+    dates_records: bool,
     io_threads: u64,
     /// When the settings were last read, and their problems.
     unsafe_settings: Option<(Instant, Vec<Problem>)>,
@@ -106,6 +110,7 @@ impl LocalRedis {
             election_timer: ElectionTimer::default(),
             libraries: None,
             has_aof: false,
+            dates_records: false,
             io_threads: 1,
             unsafe_settings: None,
             volume: None,
@@ -174,7 +179,7 @@ impl LocalRedis {
                 false => Some(LocalVolume::in_memory()),
             };
         }
-        if self.volume.as_ref().and_then(|it| it.describe(server)).is_none() && !server.open {
+        if self.volume.as_mut().and_then(|it| it.describe(server)).is_none() && !server.open {
             *state = RedisState::Loading { open: false };
         }
     }
@@ -290,6 +295,7 @@ impl LocalRedis {
         self.check_identity(&table)?;
         let (cluster, config) = (text(cluster)?, list(config)?);
         let (cluster, config) = (Fields::of_info(&cluster), Fields::of_config(&config));
+        self.dates_records = config.is(TIMESTAMPS, "yes") && fsync(&config) == Fsync::Everysec;
         self.io_threads = config.number(IO_THREADS).unwrap_or(1);
         let offset = info.number("master_repl_offset").unwrap_or(0);
         let since = self.slots_since.take().filter(|(slots, _)| *slots == table.myself.slots);
@@ -308,8 +314,10 @@ impl LocalRedis {
             master_ip: info.text("master_host").parse().ok(),
             caught_up: None,
             record: None,
+            ends_at_record: false,
+            is_rescued: false,
             withheld: None,
-            refusal: refusal(&info, config.number(MIN_REPLICAS).unwrap_or(0)),
+            refusal: refusal(&info, config.number(MIN_REPLICAS).unwrap_or(0), rewriting_aof),
             rewriting_aof,
             fsync: self.has_aof.then(|| fsync(&config)),
             replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
@@ -432,9 +440,12 @@ impl LocalRedis {
         let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
         let result = self.send_commands(&redis, action).await;
         match action {
-            Action::Record(record) => {
-                self.volume.iter_mut().for_each(|it| it.record(record.clone()))
+            Action::Record(Some(record)) => {
+                let now = SystemTime::UNIX_EPOCH.elapsed().ok().filter(|_| self.dates_records);
+                self.order(ShardOrder::Record(record.clone(), now.map(|it| it.as_secs())));
             }
+            Action::Record(None) => self.order(ShardOrder::Erase),
+            Action::Rescue => self.order(ShardOrder::Rescue),
             Action::MoveSlots { .. } => self.batches.note_start(&result),
             Action::CopyLibraries(ip) => {
                 let source =
@@ -445,6 +456,12 @@ impl LocalRedis {
             _ => {}
         }
         result
+    }
+
+    fn order(&mut self, order: ShardOrder) {
+        if let Some(volume) = &mut self.volume {
+            volume.order(order);
+        }
     }
 
     /// Sends the commands of an action, up to the first one that fails.
@@ -501,11 +518,12 @@ fn can_evict(info: &Fields<'_>) -> bool {
 }
 
 /// Why a write would fail.
-fn refusal(info: &Fields<'_>, min_replicas: u64) -> Option<Refusal> {
+fn refusal(info: &Fields<'_>, min_replicas: u64, rewriting_aof: bool) -> Option<Refusal> {
     let number = |name| info.number(name).unwrap_or(0);
     let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
     let good_replicas = info.number("min_slaves_good_slaves").filter(|_| info.is("role", "master"));
-    if info.is("aof_last_write_status", "err") {
+    let cannot_begin = rewriting_aof && info.is("aof_last_bgrewrite_status", "err");
+    if info.is("aof_last_write_status", "err") || cannot_begin {
         Some(Refusal::Disk)
     } else if !can_evict(info) && (1..used).contains(&number("maxmemory")) {
         Some(Refusal::Memory)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_redis::client::{Connector, RedisConnection};
-use hive_redis::{ShardRecord, ShardVolume, ShardVolumeState, VolumeStatus};
+use hive_redis::{ShardOrder, ShardRecord, ShardVolume, ShardVolumeState, VolumeStatus};
 use hive_status::problem::{Code, Problem};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -19,11 +19,12 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Where the record of one Redis process is.
 pub(crate) enum LocalVolume {
     /// Redis has no volume, or the sidecar does not see it at this path.
-    Memory {
-        record: Option<ShardRecord>,
-        unseen: Option<PathBuf>,
+    Memory { record: Option<ShardRecord>, unseen: Option<PathBuf> },
+    Volume {
+        volume: ShardVolume,
+        /// Redis has been open or has had a master, so it may have more than it has loaded.
+        has_served: bool,
     },
-    Volume(ShardVolume),
 }
 
 impl LocalVolume {
@@ -44,32 +45,36 @@ impl LocalVolume {
         }
         let stored_keys = (!server.open && server.link == Link::Never).then_some(server.keys);
         let volume = ShardVolume::start(dir.to_owned(), connector, connection, run_id, stored_keys);
-        Some(LocalVolume::Volume(volume))
+        Some(LocalVolume::Volume { volume, has_served: false })
     }
 
     fn state(&self) -> Option<ShardVolumeState> {
         match self {
             LocalVolume::Memory { .. } => None,
-            LocalVolume::Volume(volume) => volume.state(),
+            LocalVolume::Volume { volume, .. } => volume.state(),
         }
     }
 
     /// Adds the record to the state of Redis. Returns `None` until the volume has been read.
-    pub fn describe(&self, server: &mut Server) -> Option<()> {
-        if let LocalVolume::Memory { record, .. } = self {
-            server.record.clone_from(record);
-            return Some(());
+    pub fn describe(&mut self, server: &mut Server) -> Option<()> {
+        match self {
+            LocalVolume::Memory { record, .. } => server.record.clone_from(record),
+            LocalVolume::Volume { volume, has_served } => {
+                *has_served |= server.open || server.link != Link::Never;
+                let state = volume.state()?;
+                server.ends_at_record = state.ends_at_record && !*has_served;
+                server.is_rescued = state.is_rescued && !*has_served;
+                (server.record, server.withheld) = (state.record, state.withheld.map(String::from));
+            }
         }
-        let ShardVolumeState { record, withheld, .. } = self.state()?;
-        server.withheld = withheld.map(String::from);
-        server.record = record;
         Some(())
     }
 
-    pub fn record(&mut self, new: Option<ShardRecord>) {
-        match self {
-            LocalVolume::Memory { record, .. } => *record = new,
-            LocalVolume::Volume(volume) => volume.record(new),
+    pub fn order(&mut self, order: ShardOrder) {
+        match (self, order) {
+            (LocalVolume::Volume { volume, .. }, order) => volume.order(order),
+            (LocalVolume::Memory { record, .. }, ShardOrder::Record(new, _)) => *record = Some(new),
+            (LocalVolume::Memory { record, .. }, _) => *record = None,
         }
     }
 

@@ -1,16 +1,17 @@
 //! What each node records of its copy, and which copy is the best when none is current.
 //!
 //! The master records first, and a replica only records what its master has reported as recorded.
-//! So within one term no replica outranks the master, whose disk has the most.
+//! So within one term no record of a replica outranks the master's. But with `everysec`, a replica
+//! that has kept running may have writes in memory that a power cut has taken from the master's disk.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{Action, Cluster, Decision, Pod, Wait, require};
-use crate::report::ShardRecord;
+use crate::report::{Link, Refusal, ShardRecord};
 use crate::table::Node;
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
     pub(super) fn record(&self, decision: &mut Decision) {
         let server = self.me.server;
         let record = if self.me.is_open_master() {
@@ -74,10 +75,49 @@ impl Cluster<'_> {
             let unrecorded = (keys > 0, self.epoch_of_data(*pod), was_master, offset, keys);
             (recorded_rank(*pod).filter(|_| has_records), unrecorded, Reverse(pod.member()))
         });
-        match best.filter(|best| best.id() != self.me.id()) {
-            Some(best) => Err(Wait::BetterCopy(best.member().to_owned())),
-            None => Ok(()),
+        let on_disk = best.unwrap_or(self.me);
+        let best = self.find_replica_ahead_of(on_disk)?.unwrap_or(on_disk);
+        require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))?;
+        // Until its rewrite has ended, the disk of the new master would have older data than both.
+        let are_files_ready = on_disk.server.is_rescued && !best.server.rewriting_aof;
+        let wait = Wait::FilesNotReady(on_disk.member().to_owned());
+        require(best.id() == on_disk.id() || are_files_ready, wait)
+    }
+
+    /// The best replica that has kept running, and has all that this restarted master has recorded.
+    /// It has every write that `WAIT` has confirmed, and lacks no more than a current replica.
+    pub(super) fn find_replica_ahead_of(&self, master: Pod<'a>) -> Result<Option<Pod<'a>>, Wait> {
+        let is_comparable = master.server.ends_at_record && master.node().has_slots();
+        let Some(record) = master.server.record.as_ref().filter(|_| is_comparable) else {
+            return Ok(None);
+        };
+        let mut ahead = Vec::new();
+        for pod in self.pods_of(self.shard()) {
+            let (server, own) = (pod.server, pod.server.record.as_ref());
+            if pod.node().master() != Some(master.id())
+                || server.link == Link::Never
+                || server.refusal == Some(Refusal::Disk)
+                || master.server.has_excluded(pod.node())
+            {
+                continue;
+            }
+            let is_in = |it: &ShardRecord| server.replid.as_ref() == Some(&it.replid);
+            if is_in(record) {
+                ahead.extend((server.offset >= record.offset).then_some((false, pod)));
+            } else if own.is_some_and(is_in) {
+                // Its own record has ranked this stream below the master's.
+            } else if own.is_some_and(|it| (it.epoch, it.term) >= (record.epoch, record.term)) {
+                // The master has begun this stream in its last moment, too late for a record.
+                ahead.push((true, pod));
+            } else {
+                let (master, replica) = (master.member().to_owned(), pod.member().to_owned());
+                return Err(Wait::Incomparable { master, replica });
+            }
         }
+        let rank = |(is_later, pod): &(bool, Pod<'a>)| {
+            (*is_later, pod.server.offset, Reverse(pod.member()))
+        };
+        Ok(ahead.into_iter().max_by_key(rank).map(|(_, pod)| pod))
     }
 
     /// Whether this former master can prove that no silent member has taken over, or can do so: its

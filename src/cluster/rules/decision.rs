@@ -33,6 +33,8 @@ pub enum Action {
     Close,
     /// Notes how recent the copy is, or erases the record.
     Record(Option<ShardRecord>),
+    /// Keeps the AOF of a former master under `rescued/`, before a full sync replaces it.
+    Rescue,
     /// Removes the owner of these slots from the local table, which then accepts the true one.
     Release(Slots),
     /// Redis refuses to become a replica while it has keys, which `discard` deletes.
@@ -160,6 +162,7 @@ impl fmt::Display for Action {
             }
             Action::Close => write!(f, "close this master, which has no slots or no majority"),
             Action::Record(_) => write!(f, "record the position of this copy"),
+            Action::Rescue => write!(f, "save the AOF to rescued/: a replica may have more data"),
             Action::Release(slots) => write!(f, "remove the wrong owner of {} slots", slots.len()),
             Action::Follow { member, .. } => write!(f, "become a replica of {member}"),
             Action::OpenAsMaster { keys } => write!(f, "open as the master, with {keys} keys"),
@@ -226,6 +229,15 @@ pub enum Wait {
     AllMembers(Shard),
     #[error("the shard waits for a person, because {0} may have more data than it has loaded")]
     Withheld(String),
+    #[error(
+        "the shard waits for a person: nothing shows whether the disk of {master} or the memory of \
+         {replica} has the newer data"
+    )]
+    Incomparable { master: String, replica: String },
+    #[error(
+        "this replica takes over when it has rewritten its AOF, and {0} has saved its own to rescued/"
+    )]
+    FilesNotReady(String),
     #[error("this master stays closed until it has met most of the masters")]
     NoMajority,
     #[error("this node does not know the owners of all slots yet")]
@@ -317,7 +329,10 @@ impl Wait {
             Wait::Withheld(_) => Code::ClusterDataWithheld,
             Wait::NoMajority | Wait::NoTakeover(..) => Code::ClusterNoMajority,
             Wait::Sync | Wait::Behind => Code::ClusterReplicaBehind,
-            Wait::StreamRuns | Wait::Vote | Wait::HalfSilent(_) => Code::ClusterFailover,
+            Wait::StreamRuns | Wait::FilesNotReady(_) | Wait::Vote | Wait::HalfSilent(_) => {
+                Code::ClusterFailover
+            }
+            Wait::Incomparable { .. } => Code::ClusterIncomparable,
             Wait::MasterUnreachable => Code::ClusterMasterUnreachable,
             Wait::ServerTooOld => Code::ClusterResizeUnsupported,
             Wait::MarkedSlot(_) => Code::ClusterMarkedSlot,

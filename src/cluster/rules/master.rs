@@ -15,7 +15,14 @@ impl Cluster<'_> {
             return Err(Wait::NoMajority);
         }
         if !me.server.open {
-            self.has_best_copy()?;
+            let result = self.has_best_copy();
+            if matches!(result, Err(Wait::BetterCopy(_)))
+                && self.find_replica_ahead_of(me)?.is_some()
+                && !me.server.is_rescued
+            {
+                decision.actions.push(Action::Rescue);
+            }
+            result?;
             require(self.has_met_everyone(), Wait::Meeting)?;
         }
         if let Some(claim) = self.claim_slots(decision)? {

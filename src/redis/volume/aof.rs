@@ -2,7 +2,7 @@
 //! manifest lists. All functions block.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use crate::settings::RedisConfigValues;
@@ -105,6 +105,33 @@ impl Aof {
             list.files.push((name.to_owned(), length));
         }
         Ok(list)
+    }
+
+    /// Whether no write that follows the `earlier` files is later than this Unix time. With
+    /// `aof-timestamp-enabled`, Redis notes the time before the first write of each second.
+    pub fn ends_by(&self, earlier: &AofFiles, time: u64) -> io::Result<bool> {
+        let files = self.list()?.files;
+        let Some((last, mut start)) = earlier.files.last().cloned() else { return Ok(false) };
+        // A rewrite has turned the later writes into a base file, which has no times.
+        let Some(first) = files.iter().position(|(name, _)| *name == last) else {
+            return Ok(false);
+        };
+        for (name, _) in files.iter().skip(first) {
+            let mut file = BufReader::new(File::open(self.dir.join(name))?);
+            file.seek(SeekFrom::Start(std::mem::take(&mut start)))?;
+            let mut line = Vec::new();
+            // A line may be a value of any size.
+            while file.by_ref().take(32).read_until(b'\n', &mut line)? > 0 {
+                let noted = line.strip_prefix(b"#TS:").and_then(|it| str::from_utf8(it).ok());
+                if noted.and_then(|it| it.trim_end().parse().ok()) > Some(time) {
+                    return Ok(false);
+                } else if !line.ends_with(b"\n") {
+                    file.skip_until(b'\n')?;
+                }
+                line.clear();
+            }
+        }
+        Ok(true)
     }
 
     /// Brings `files` to the disk. `synced` are the files as they were last brought there.

@@ -28,7 +28,9 @@ pub use loading::replay_problem;
 pub(crate) use loading::{LoadCheck, Withheld};
 use record_file::{Entry, RecordFile};
 pub(crate) use rescued_aofs::is_kept;
-pub use shard_volume::{FirstRewrite, ShardRecord, ShardVolume, ShardVolumeState, start_failure};
+pub use shard_volume::{
+    FirstRewrite, ShardOrder, ShardRecord, ShardVolume, ShardVolumeState, start_failure,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -47,6 +49,9 @@ const AOF_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const AOF_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often a record is begun again at once because a rewrite of the AOF began or ended meanwhile.
 const MAX_ATTEMPTS: u32 = 3;
+
+/// The master of a shard records once a second while its sidecar runs and its disk keeps up.
+const MAX_UNRECORDED_SECONDS: u64 = 3;
 
 /// As the number of a record's base file: no rewrite has a higher one, so none counts as the
 /// recorded files.
@@ -206,7 +211,7 @@ impl VolumeTask {
         let run = self.run.clone().filter(|run| run.id == run_id);
         let run = run.ok_or(NotDone::Postponed("Redis has restarted"))?;
         match order {
-            VolumeOrder::Write(record) => self.write_and_count(&run, record).await,
+            VolumeOrder::Write(record) => self.write_and_count(&run, record, None).await,
             VolumeOrder::CountUntil(epoch) => {
                 let result =
                     self.on_disk(move |disk| disk.count_until(epoch)).await.map_err(NotDone::from);
@@ -233,9 +238,16 @@ impl VolumeTask {
         }
     }
 
-    async fn write_and_count(&mut self, run: &RedisRun, record: Record) -> Result<(), NotDone> {
+    async fn write_and_count(
+        &mut self,
+        run: &RedisRun,
+        record: Record,
+        time: Option<u64>,
+    ) -> Result<(), NotDone> {
         let started_at = Instant::now();
-        self.write_record(run, record).await.inspect_err(|reason| self.count_failure(reason))?;
+        self.write_record(run, record, time)
+            .await
+            .inspect_err(|reason| self.count_failure(reason))?;
         self.registry.update_volume(|status| {
             status.records += 1;
             status.record_duration = started_at.elapsed();
@@ -259,7 +271,12 @@ impl VolumeTask {
     }
 
     /// Writes a record of a position that Redis has already reached.
-    async fn write_record(&mut self, run: &RedisRun, record: Record) -> Result<(), NotDone> {
+    async fn write_record(
+        &mut self,
+        run: &RedisRun,
+        record: Record,
+        time: Option<u64>,
+    ) -> Result<(), NotDone> {
         let mut last_error = NotDone::Postponed("Redis keeps rewriting its AOF");
         for _ in 0..MAX_ATTEMPTS {
             let before = self.await_flush(run.id).await?;
@@ -275,7 +292,8 @@ impl VolumeTask {
                 // Without a running rewrite, the file was left by a Redis that was killed.
                 Ok((_, true)) if after.is_rewriting => return Err(AWAITS_REWRITE),
                 Ok((files, _)) => {
-                    let (aof, entry) = (run.aof.clone(), Entry { record: record.clone(), files });
+                    let (aof, entry) =
+                        (run.aof.clone(), Entry { record: record.clone(), files, time });
                     self.on_disk(move |disk| disk.sync_and_record(&aof, entry)).await
                 }
                 Err(error) => Err(error),
@@ -357,7 +375,7 @@ impl VolumeTask {
             status.rewrite_fails = rewrite_fails;
         });
         match facts.outdated_record {
-            Some(record) => self.write_and_count(&run, record).await,
+            Some((record, time)) => self.write_and_count(&run, record, time).await,
             None => Ok(()),
         }
     }
@@ -535,8 +553,8 @@ struct DiskFacts {
     aof_bytes: u64,
     base_bytes: u64,
     rescued: Vec<String>,
-    /// The record, if it names other files than the AOF has now.
-    outdated_record: Option<Record>,
+    /// The record, if it names other files than the AOF has now, and its time if that still holds.
+    outdated_record: Option<(Record, Option<u64>)>,
 }
 
 impl Disk {
@@ -625,13 +643,20 @@ impl Disk {
         let entry = self.record_file()?.contents.entry.as_ref().filter(is_outdated);
         let rescued = |dir: &PathBuf| dir.display().to_string();
         Ok(DiskFacts {
-            outdated_record: entry.map(|entry| entry.record.clone()),
+            outdated_record: entry.map(|entry| (entry.record.clone(), time_if_last(aof, entry))),
             space: read_space(&self.data_dir)?,
             aof_bytes: files.bytes(),
             base_bytes: files.base_bytes(),
             rescued: rescued_aofs::list(&self.data_dir).iter().map(rescued).collect(),
         })
     }
+}
+
+/// The time of a record, if the AOF has no write from more than [`MAX_UNRECORDED_SECONDS`] later.
+fn time_if_last(aof: &Aof, entry: &Entry) -> Option<u64> {
+    let is_last =
+        |time: &u64| aof.ends_by(&entry.files, time.saturating_add(MAX_UNRECORDED_SECONDS));
+    entry.time.filter(|time| is_last(time).unwrap_or(false))
 }
 
 /// The size of the volume with this directory, and its free bytes.

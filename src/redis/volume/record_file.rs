@@ -29,6 +29,8 @@ const PAGE_BYTES: usize = 4 << 10;
 pub(super) struct Entry {
     pub record: Record,
     pub files: AofFiles,
+    /// The Unix time at which Redis had the position, if it notes the time of later writes in the AOF.
+    pub time: Option<u64>,
 }
 
 /// The newest slot that is whole.
@@ -148,7 +150,7 @@ fn checked_text(slot: &[u8]) -> Option<&str> {
 
 fn encode(sequence: u64, entry: Option<&Entry>) -> String {
     let mut text = format!("{FORMAT} {VERSION}\nsequence {sequence}\n");
-    if let Some(Entry { record, files }) = entry {
+    if let Some(Entry { record, files, time }) = entry {
         let Record {
             position,
             was_master,
@@ -184,6 +186,9 @@ fn encode(sequence: u64, entry: Option<&Entry>) -> String {
         };
         if let Some(epoch) = counts_until {
             let _ = writeln!(text, "counts-until {epoch}");
+        }
+        if let Some(time) = time {
+            let _ = writeln!(text, "time {time}");
         }
     }
     let checksum = checksum_line(text.as_bytes());
@@ -231,7 +236,8 @@ fn decode(text: &str) -> Option<Contents> {
     };
     let files = all("file").map(file).collect::<Option<_>>()?;
     let files = AofFiles { base_number: field("base")?.parse().ok()?, files };
-    contents.entry = Some(Entry { record, files });
+    let time = field("time").and_then(|text| text.parse().ok());
+    contents.entry = Some(Entry { record, files, time });
     Some(contents)
 }
 
@@ -254,7 +260,11 @@ mod tests {
             writes: WriteLevel::Written,
             counts_until: None,
         };
-        Entry { record, files: AofFiles { base_number: 3, files: vec![("x.rdb".to_owned(), 90)] } }
+        Entry {
+            record,
+            files: AofFiles { base_number: 3, files: vec![("x.rdb".to_owned(), 90)] },
+            time: None,
+        }
     }
 
     fn with_checksum(text: &str) -> String {

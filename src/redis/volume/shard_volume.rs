@@ -15,12 +15,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::aof::sync_path;
+use super::aof::{Aof, sync_path};
 use super::loading::{INCOMPLETE, Load, ScriptNotes, Stage, has_skipped_commands};
 use super::record_file::RecordFile;
 use super::{
     AofState, Disk, NotDone, REDIS_IS_SILENT, VOLUME_INSPECTION_INTERVAL, VolumeTask, read_space,
-    record_file,
+    record_file, time_if_last,
 };
 use crate::client::{Connector, RedisConnection};
 use crate::diagnostics::{LocalRedisStatus, StatusRegistry, VolumeStatus};
@@ -54,15 +54,30 @@ pub struct ShardRecord {
 #[derive(Clone, Debug, Default)]
 pub struct ShardVolumeState {
     pub record: Option<ShardRecord>,
+    /// The record is from a Redis with `everysec`, and its AOF ends within seconds after it.
+    pub ends_at_record: bool,
+    /// [`ShardOrder::Rescue`] has succeeded since the last record.
+    pub is_rescued: bool,
     /// Why the copy must not become the master: the volume may have more than Redis has loaded.
     pub withheld: Option<Problem>,
     pub problem: Option<Problem>,
     pub status: VolumeStatus,
 }
 
+/// What the task does next. The state shows when that has succeeded.
+#[derive(Clone, Debug)]
+pub enum ShardOrder {
+    /// Writes a position that Redis has reached. The Unix time is only for a Redis with `everysec`
+    /// and `aof-timestamp-enabled`.
+    Record(ShardRecord, Option<u64>),
+    Erase,
+    /// Keeps the files of the AOF under `rescued/`.
+    Rescue,
+}
+
 /// The handle of the task for one Redis process. Dropping it ends the task.
 pub struct ShardVolume {
-    wanted: watch::Sender<Option<ShardRecord>>,
+    wanted: watch::Sender<ShardOrder>,
     state: watch::Receiver<Option<ShardVolumeState>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -81,7 +96,8 @@ impl ShardVolume {
         let run_id = RunId::parse(run_id).unwrap_or_default();
         let mut volume = VolumeTask::new(dir.clone(), connector, registry, sender);
         volume.connection = Some((run_id, connection.clone()));
-        let ((wanted, orders), (publisher, state)) = (watch::channel(None), watch::channel(None));
+        let ((wanted, orders), (publisher, state)) =
+            (watch::channel(ShardOrder::Erase), watch::channel(None));
         let task = ShardVolumeTask {
             dir,
             volume,
@@ -103,10 +119,9 @@ impl ShardVolume {
         self.state.borrow().clone()
     }
 
-    /// Writes a position that Redis has reached, or erases the record. The state shows when that
-    /// has succeeded.
-    pub fn record(&self, record: Option<ShardRecord>) {
-        self.wanted.send_replace(record);
+    /// Replaces an order that the task has not begun yet.
+    pub fn order(&self, order: ShardOrder) {
+        self.wanted.send_replace(order);
     }
 }
 
@@ -126,7 +141,7 @@ struct ShardVolumeTask {
 impl ShardVolumeTask {
     async fn run(
         mut self,
-        mut orders: watch::Receiver<Option<ShardRecord>>,
+        mut orders: watch::Receiver<ShardOrder>,
         publisher: watch::Sender<Option<ShardVolumeState>>,
     ) {
         while let Err(reason) = self.open().await {
@@ -155,8 +170,8 @@ impl ShardVolumeTask {
             let problem = state.problem.or(denied);
             publisher.send_replace(Some(ShardVolumeState { problem, ..state }));
             if let Ok(Ok(())) = timeout(VOLUME_INSPECTION_INTERVAL, orders.changed()).await {
-                let record = orders.borrow_and_update().clone();
-                self.write(record).await;
+                let order = orders.borrow_and_update().clone();
+                self.execute(order).await;
             }
         }
     }
@@ -179,7 +194,10 @@ impl ShardVolumeTask {
         self.check_load().await?;
         // Without any record, files that have lost data would rank as those of a master again.
         if before.entry.is_some() && self.state.record.is_none() && self.state.withheld.is_none() {
-            self.write(Some(ShardRecord::default())).await;
+            self.execute(ShardOrder::Record(ShardRecord::default(), None)).await;
+        } else if let Some((entry, run)) = before.entry.zip(self.volume.run.clone()) {
+            let time = self.volume.on_disk(move |_| Ok(time_if_last(&run.aof, &entry))).await?;
+            self.state.ends_at_record = time.is_some() && self.stored_keys.is_some();
         }
         Ok(())
     }
@@ -216,10 +234,21 @@ impl ShardVolumeTask {
         Ok(())
     }
 
-    async fn write(&mut self, record: Option<ShardRecord>) {
-        let order = record.clone().map_or(VolumeOrder::Void, |it| VolumeOrder::Write(it.into()));
-        match self.volume.execute(self.run_id, order).await {
-            Ok(()) => (self.state.record, self.state.problem) = (record, None),
+    async fn execute(&mut self, order: ShardOrder) {
+        let Some(run) = self.volume.run.clone() else { return };
+        let (record, result) = match order {
+            ShardOrder::Record(record, time) => {
+                let result = self.volume.write_and_count(&run, record.clone().into(), time).await;
+                (Some(record), result)
+            }
+            ShardOrder::Erase => (None, self.volume.execute(run.id, VolumeOrder::Void).await),
+            ShardOrder::Rescue => return self.rescue(run.aof).await,
+        };
+        match result {
+            Ok(()) => {
+                (self.state.record, self.state.problem) = (record, None);
+                (self.state.ends_at_record, self.state.is_rescued) = (false, false);
+            }
             Err(NotDone::Postponed(_)) => return,
             Err(NotDone::Failed(reason)) => {
                 self.state.problem =
@@ -232,6 +261,12 @@ impl ShardVolumeTask {
             let _ =
                 self.volume.on_disk(|disk| fs::remove_file(disk.data_dir.join(INCOMPLETE))).await;
         }
+    }
+
+    async fn rescue(&mut self, aof: Aof) {
+        let result = self.volume.on_disk(move |disk| disk.rescue(&aof, false)).await;
+        self.state.is_rescued = result.is_ok();
+        self.state.problem = result.err().map(|it| Problem::new(Code::ClusterRescueFails, &[&it]));
     }
 }
 

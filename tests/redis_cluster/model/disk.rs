@@ -84,6 +84,9 @@ pub struct Disk {
     /// The AOF as the device has it, which outlives a power cut.
     pub synced: Aof,
     pub record: Option<ShardRecord>,
+    /// When the sidecar ordered the record, if Redis had `everysec`.
+    pub record_time: Option<Duration>,
+    pub rescued: Keys,
 }
 
 impl Disk {
@@ -94,6 +97,8 @@ impl Disk {
             written: Aof::default(),
             synced: Aof::default(),
             record: None,
+            record_time: None,
+            rescued: Keys::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hive_cluster::report::ShardRecord;
 use hive_cluster::slots::Slots;
 
-use super::disk::{Keys, Storage};
+use super::disk::{Disk, Keys, Storage};
 use super::redis::{AofState, NODE_TIMEOUT, Redis};
 use super::world::{MAX_REPLICA_AGE, SECOND, World};
 
@@ -236,7 +236,12 @@ impl World {
         if !history.received.contains(key) {
             // "Writes that this replica had not received", if it was current.
             let is_recent = history.promoted_at <= write.at + MAX_REPLICA_AGE + LAST_SECONDS;
-            if is_recent || history.was_unguarded {
+            // A replica that has kept running may replace the last seconds of a disk, which is saved.
+            let is_last = |it: &Disk| {
+                it.rescued.contains(key) && it.written.changed_at <= write.at + LAST_SECONDS
+            };
+            let is_rescued = self.pods[write.pod].disk().is_some_and(is_last);
+            if is_recent || is_rescued || history.was_unguarded {
                 return Ok(Alert::Optional);
             }
         }

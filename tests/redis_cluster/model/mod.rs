@@ -489,3 +489,34 @@ fn a_replica_is_never_current_while_the_disk_of_its_master_lists_it() {
         assert_eq!(world.master_of(0), Some(master));
     }
 }
+
+/// The replica has just had a full sync, so it is not current until it has rewritten its AOF.
+#[test]
+fn a_running_replica_keeps_the_confirmed_writes_that_its_master_loses_in_a_power_cut() {
+    for turns in 0..12 {
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
+        world.write_rate = 60;
+        world.kill_redis(replica);
+        world.start_redis(replica, Duration::ZERO);
+        world.run_for(3 * TURN);
+        world.redis(replica).aof = AofState::Rewriting(world.now + 10 * SECOND);
+        world.run_for(SECOND + turns * TURN);
+        world.cut_power(master);
+        world.heal();
+        assert_eq!((world.history.losses, world.data_losses), (0, 0));
+        assert!(world.redis(master).disk.rescued.len() > 0);
+    }
+}
+
+/// The record stands still while the sidecar is dead, so the replica has reached it.
+#[test]
+fn a_disk_that_is_far_ahead_of_its_record_wins_over_a_running_replica() {
+    let (mut world, master, replica) = calm_world(Storage::Everysec);
+    world.kill_sidecar(master);
+    world.run_for(SECOND);
+    world.pods[replica].replication_blocked = true;
+    world.run_for(2 * MAX_REPLICA_AGE);
+    world.kill_pod(master);
+    world.heal();
+    assert_eq!((world.master_of(0), world.history.losses), (Some(master), 0));
+}

@@ -245,6 +245,15 @@ impl World {
         let named = self.indexes().find(|it| problem.advice.contains(&self.pods[*it].name()));
         let faulty = named.filter(|it| !self.is_sound(*it));
         match (problem.code.as_str(), named, faulty) {
+            ("cluster-incomparable", ..) => {
+                let names_it = |it: &usize| {
+                    problem.text.contains(&format!("memory of {}", self.pods[*it].name()))
+                };
+                let replica = self.indexes().find(names_it).expect("a replica");
+                self.note(replica, "==== a person deletes it");
+                self.kill_pod(replica);
+                self.start(replica);
+            }
             // The machine may be gone for good.
             ("cluster-pod-missing", _, Some(pod)) if self.rng.chance(1, 4) => {
                 self.note(pod, "==== a person replaces it, with an empty volume");

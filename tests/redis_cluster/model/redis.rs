@@ -57,6 +57,7 @@ pub struct Redis {
     pub read_at: Option<Duration>,
     /// When the sidecar's blocked read ends, which forbids the election.
     pub timer: Option<Duration>,
+    pub is_rescued: bool,
     pub refusal: Option<Refusal>,
     /// How much later than the node timeout this node suspects another, because it pings rarely.
     pub ping_delay: Duration,
@@ -99,6 +100,7 @@ impl Redis {
             replids: [replid; 2],
             read_at: None,
             timer: None,
+            is_rescued: false,
             refusal: None,
             ping_delay: Duration::ZERO,
             trusts_gossip: false,
@@ -265,6 +267,8 @@ impl Redis {
 
     pub fn report(&self, now: Duration, starter: MigrationSide, replicas: Vec<IpAddr>) -> Server {
         let master = self.me().master().and_then(|id| self.table().get(id));
+        let has_only_loaded = !self.open && !self.has_backlog;
+        let is_last = |time| self.disk.written.changed_at <= time + Duration::from_secs(3);
         Server {
             open: self.open,
             table: Table { myself: self.announced(), ..self.table().clone() },
@@ -284,6 +288,8 @@ impl Redis {
             master_ip: master.and_then(|master| master.ip),
             caught_up: None,
             record: self.disk.record.clone(),
+            ends_at_record: has_only_loaded && self.disk.record_time.is_some_and(is_last),
+            is_rescued: has_only_loaded && self.is_rescued,
             withheld: None,
             refusal: self.refusal,
             rewriting_aof: matches!(self.aof, AofState::Rewriting(_)),

@@ -65,9 +65,15 @@ pub struct Sidecar {
     published_at: Duration,
     pub decision: Decision,
     pub stopping: bool,
-    /// The records that the disk has not written yet, each with the time at which it will have.
-    /// The last order replaces an earlier one that has not begun.
-    orders: VecDeque<(Option<ShardRecord>, Duration)>,
+    /// The records that the disk has not written yet. The last one replaces an earlier one that has
+    /// not begun.
+    orders: VecDeque<Order>,
+}
+
+struct Order {
+    record: Option<ShardRecord>,
+    time: Option<Duration>,
+    done_at: Duration,
 }
 
 impl Pod {
@@ -356,6 +362,7 @@ impl World {
             AofState::Rewriting(end) if now >= end && !is_full => {
                 (redis.aof, redis.fsync_at) = (AofState::Appending, now)
             }
+            AofState::Rewriting(_) if is_full => return redis.refusal = Some(Refusal::Disk),
             AofState::Appending => {}
             _ => return,
         }
@@ -382,13 +389,15 @@ impl World {
         else {
             return;
         };
-        let Some((record, _)) = sidecar.orders.pop_front_if(|(_, end)| self.now >= *end) else {
+        let Some(Order { record, time, .. }) =
+            sidecar.orders.pop_front_if(|it| self.now >= it.done_at)
+        else {
             return;
         };
         let is_appending = redis.aof == AofState::Appending && redis.refusal != Some(Refusal::Disk);
         if record.is_none() || is_appending {
             redis.disk.sync();
-            redis.disk.record = record;
+            (redis.disk.record, redis.disk.record_time) = (record, time);
         }
     }
 
@@ -453,7 +462,9 @@ impl World {
             if let Action::Record(record) = action {
                 let disk_time = TURN * self.rng.pick(self.disk_turns) * self.has_volumes().into();
                 sidecar.orders.truncate(1);
-                sidecar.orders.push_back((record.clone(), self.now + disk_time));
+                let time = (self.redis(index).fsync == Some(Fsync::Everysec)).then_some(self.now);
+                let (record, done_at) = (record.clone(), self.now + disk_time);
+                sidecar.orders.push_back(Order { record, time, done_at });
             }
             self.execute(index, action);
         }
@@ -483,6 +494,10 @@ impl World {
                 redis.follow(*master);
             }
             Action::Record(_) => {}
+            Action::Rescue => {
+                redis.disk.rescued.add_all(&redis.disk.written.keys);
+                redis.is_rescued = true;
+            }
             Action::Release(slots) => redis.release(slots),
             Action::Claim { add, reason, .. } => {
                 redis.claim(add);

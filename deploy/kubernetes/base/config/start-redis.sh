@@ -832,6 +832,8 @@ cluster_settings() {
     # The sidecar switches redirects to names once all nodes have one. Until then they would name "?".
     [ -z "$hostname" ] || printf '%s\n' "cluster-announce-hostname $hostname" 'cluster-preferred-endpoint-type ip'
     [ -z "$client_port" ] || printf '%s\n' "cluster-announce-client-port $client_port" "cluster-announce-client-tls-port $client_port"
+    # After a power cut, the times show the sidecar whether a running replica may replace this AOF.
+    [ "$persistence" = off ] || [ "$appendfsync" = always ] || echo 'aof-timestamp-enabled yes'
     find_setting include || find_setting cluster-node-timeout || echo "$node_timeout"
     printf '%s\n' \
         'cluster-enabled yes' \
