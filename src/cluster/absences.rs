@@ -1,7 +1,7 @@
 //! For how long a master has served without each other node of its shard. Once such a node can no
 //! longer be current, the master lists it in its record, and need not wait for it after a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::identity::NodeId;
@@ -11,6 +11,8 @@ use crate::rules::Action;
 #[derive(Default)]
 pub(crate) struct Absences {
     since: BTreeMap<NodeId, Duration>,
+    /// The epochs of votes whose winner is not known, as far as they exceed the master's own.
+    open_votes: BTreeSet<u64>,
     /// The last record that lists a node, until the disk shows a later one.
     ordered: Option<ShardRecord>,
 }
@@ -21,6 +23,11 @@ impl Absences {
         let others = me.table.others.iter().filter(|it| it.shard() == me.table.myself.shard());
         let absent = others.filter(|node| me.serves_without(node));
         self.since = absent.map(|it| (it.id, *self.since.get(&it.id).unwrap_or(&now))).collect();
+
+        self.open_votes.insert(me.current_epoch);
+        self.open_votes.retain(|epoch| {
+            *epoch > me.table.myself.epoch && me.table.nodes().all(|it| it.epoch != *epoch)
+        });
 
         // A node must learn that it is listed before the disk has that, and until the disk lacks it.
         let position = |it: &ShardRecord| (it.epoch, it.term, it.offset);
@@ -41,6 +48,11 @@ impl Absences {
                 self.ordered = Some(record.clone());
             }
         }
+    }
+
+    /// Whether an absent node may have won a vote just before it fell silent.
+    pub fn may_hide_successor(&self) -> bool {
+        !self.since.is_empty() && !self.open_votes.is_empty()
     }
 
     /// The nodes that have been absent for longer than `duration`.

@@ -114,6 +114,7 @@ impl Decider {
             last_contact: &history.last_contact,
             contact_age: now.saturating_sub(history.last_contact.at),
             absent: &absent,
+            may_have_successor: self.absences.may_hide_successor(),
             batch: &self.batch,
             table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
             waiting: self.wait.get(now),

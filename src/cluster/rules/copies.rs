@@ -125,15 +125,21 @@ impl<'a> Cluster<'a> {
     fn needs_no_silent_member(&self) -> bool {
         let (server, me) = (self.me.server, self.me.node());
         let is_own = |it: &ShardRecord| it.epoch == me.epoch && !it.absent.is_empty();
-        let is_successor = |it: &Node| it.has_slots() && it.epoch > me.epoch && it.id != me.id;
+        server.record.as_ref().is_some_and(is_own)
+            && self.silent_nodes().all(|it| it.shard() != me.shard() || server.has_excluded(it))
+            && self.is_confirmed_master()
+    }
+
+    /// Whether most masters answer, and no table has a later master of this shard than this node.
+    pub(super) fn is_confirmed_master(&self) -> bool {
+        let me = self.me.node();
         let entries = || self.pods.iter().flat_map(|pod| pod.table().nodes());
+        let is_later = |it: &Node| it.shard() == me.shard() && it.epoch > me.epoch;
         let shards = |nodes: &mut dyn Iterator<Item = &Node>| {
             nodes.filter(|it| it.has_slots()).map(Node::shard).collect::<BTreeSet<_>>().len()
         };
         me.has_slots()
-            && server.record.as_ref().is_some_and(is_own)
-            && self.silent_nodes().all(|it| it.shard() != me.shard() || server.has_excluded(it))
-            && !entries().any(|it| it.shard() == me.shard() && is_successor(it))
+            && !entries().any(|it| it.has_slots() && is_later(it))
             && shards(&mut self.pods.iter().map(|pod| pod.node())) * 2 > shards(&mut entries())
     }
 

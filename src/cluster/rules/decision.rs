@@ -76,7 +76,8 @@ pub enum ClaimReason {
     /// No node serves yet, and no slot of this shard has an owner.
     NewCluster,
     NoOwner,
-    /// Another table has a higher epoch for a member of the shard than that member has.
+    /// Another table has a higher epoch for a member of the shard than that member has, or a silent
+    /// member may have one that no table knows.
     WrongEpoch,
     /// The owner is dead, and this node has an older copy.
     OlderCopy,
@@ -100,7 +101,7 @@ impl ClaimReason {
         match self {
             ClaimReason::NewCluster => "the cluster is new",
             ClaimReason::NoOwner => "the slots have no owner",
-            ClaimReason::WrongEpoch => "another node has a wrong epoch for this shard",
+            ClaimReason::WrongEpoch => "another node may have a wrong epoch for this shard",
             ClaimReason::OlderCopy => "the master is lost, and this copy is older",
             ClaimReason::DataLost => "the data is lost with all copies",
         }
@@ -250,7 +251,7 @@ pub enum Wait {
     )]
     StaleDns,
     #[error(
-        "another node has a wrong epoch for this shard, so this master is about to take a new one"
+        "another node may have a wrong epoch for this shard, so this master is about to take a new one"
     )]
     WrongEpoch,
     #[error("this node has not met all others yet")]

@@ -68,18 +68,31 @@ impl Cluster<'_> {
             && !is_majority(masters().filter(|it| it.ip.is_some() && !it.is_suspected()).count())
     }
 
+    /// Takes a new epoch if a higher one for this shard exists that must not win.
+    ///
     /// Redis credits the epoch of a PONG to the node that it expected at the address. A table with
-    /// such an epoch denies the votes of this shard, and ignores its new roles, until the shard has
-    /// a higher one. That must not defeat a true successor, so all members must have answered for
+    /// such an epoch denies the votes of this shard, and ignores its new roles.
+    ///
+    /// And a replica may win a vote, and be cut off before any node hears of it. At its return, it
+    /// would replace all that this master has written meanwhile.
+    ///
+    /// The new epoch must not defeat a true successor, so the reports must have ruled one out for
     /// longer than a vote takes.
     fn exceed_wrong_epoch(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me.node();
         let is_higher =
             |it: &Node| it.shard() == self.shard() && it.is_master() && it.epoch > me.epoch;
-        let mut entries = self.pods.iter().flat_map(|pod| &pod.table().others);
-        if !entries.any(|entry| is_higher(entry) && self.pod(entry.id).is_some())
+        let entries = || self.pods.iter().flat_map(|pod| &pod.table().others);
+        let is_miscredited = entries().any(|it| is_higher(it) && self.pod(it.id).is_some())
+            && self.shard_has_loaded(self.shard());
+        let is_in_doubt = self.view.may_have_successor && self.is_calm();
+        decision.ask_everyone |= is_in_doubt;
+        // A new epoch would also spoil a vote on a master that has failed.
+        let is_undisputed = || {
+            self.is_confirmed_master() && !entries().any(|it| it.has_slots() && it.is_suspected())
+        };
+        if !(is_miscredited || (is_in_doubt && is_undisputed()))
             || !me.has_slots()
-            || !self.shard_has_loaded(self.shard())
             || self.pods.iter().any(|pod| is_higher(pod.node()) || pod.server.migrating)
             || me.slots.overlaps(&self.slots_of_others())
         {

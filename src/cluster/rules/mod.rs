@@ -57,6 +57,8 @@ pub struct View<'a> {
     pub contact_age: Duration,
     /// The nodes that this master has served without for so long that they cannot be current.
     pub absent: &'a [NodeId],
+    /// An absent node may have won a vote against this master, without any other node knowing.
+    pub may_have_successor: bool,
     pub batch: &'a BatchAttempts,
     /// For how long the local table has not changed.
     pub table_age: Duration,

@@ -14,12 +14,18 @@ use super::world::{MAX_REPLICA_AGE, SECOND, World};
 /// "The last seconds" of a power cut, and what a current replica may lack of its master's reports.
 const LAST_SECONDS: Duration = Duration::from_secs(4);
 
+/// A master that is cut off stops after two node timeouts. One that keeps its majority, while its
+/// successor is cut off, needs longer to take a higher epoch.
+const DISPUTE_TIME: Duration = NODE_TIMEOUT.saturating_mul(7);
+
 #[derive(Debug)]
 struct Write {
     at: Duration,
     pod: usize,
     /// `WAIT` has confirmed it for all replicas, and its slot has not moved since.
     is_confirmed: bool,
+    /// Its master was cut off from another one with the same slot.
+    is_disputed: bool,
     /// A power cut in its first seconds has taken it from a disk.
     is_unsynced: bool,
     /// The sidecar of its master was not running in those seconds.
@@ -129,19 +135,10 @@ impl World {
         for &(key, pod) in written {
             let has_key = |it: &usize| self.reachable(*it).is_some_and(|it| it.keys.contains(key));
             let is_confirmed = self.others_of_shard(pod).iter().all(has_key);
+            let is_disputed = self.is_disputed(pod, key);
             let (at, is_unsynced, is_unattended) = (self.now, false, false);
-            let write = Write { at, pod, is_confirmed, is_unsynced, is_unattended };
-            match self.successor_of(pod, key) {
-                // "A master is cut off, but keeps its clients."
-                Some(successor) => {
-                    let since = self.history.pod(successor).promoted_at;
-                    let is_in_time = at <= since + 2 * NODE_TIMEOUT && !is_confirmed;
-                    let is_in_batch = self.history.batches.iter().any(|it| it.slots.contains(key));
-                    self.check(is_in_time || is_in_batch, "a replaced master still takes writes");
-                    self.history.losses += 1;
-                }
-                None => _ = self.history.writes.insert(key, write),
-            }
+            let write = Write { at, pod, is_confirmed, is_disputed, is_unsynced, is_unattended };
+            self.history.writes.insert(key, write);
         }
         let batches = std::mem::take(&mut self.history.batches);
         self.history.batches = batches.into_iter().filter(|it| !self.has_spread(it)).collect();
@@ -153,11 +150,9 @@ impl World {
         self.check(!is_late, "a loss has raised no alert");
     }
 
-    /// The running pod that has taken this key from that master with a higher epoch.
-    fn successor_of(&self, master: usize, key: u16) -> Option<usize> {
-        let epoch = self.pods[master].redis.as_ref()?.me().epoch;
-        let owns = |it: &Redis| it.open && it.me().slots.contains(key) && it.me().epoch > epoch;
-        self.indexes().find(|it| self.pods[*it].redis.as_ref().is_some_and(owns))
+    fn is_disputed(&self, master: usize, key: u16) -> bool {
+        let owns = |it: &Redis| it.open && it.me().slots.contains(key);
+        self.indexes().any(|it| it != master && self.pods[it].redis.as_ref().is_some_and(owns))
     }
 
     /// Whether all nodes know the new owner, and all its replicas have the keys.
@@ -195,7 +190,13 @@ impl World {
         let is_lost = |key: &u16| slots.contains(*key) && !keys.contains(*key);
         let lost: Vec<u16> = self.history.writes.keys().copied().filter(is_lost).collect();
         for key in lost {
-            if self.successor_of(master, key).is_some() {
+            // The slot may yet go to the other master.
+            if self.is_disputed(master, key)
+                && self.pods[self.history.writes[&key].pod]
+                    .redis
+                    .as_ref()
+                    .is_some_and(|it| it.keys.contains(key))
+            {
                 continue;
             }
             let write = self.history.writes.remove(&key).expect("a write");
@@ -220,6 +221,13 @@ impl World {
         if self.history.batches.iter().any(is_in_batch) {
             return Ok(Alert::Optional);
         }
+        // "A master is cut off, but keeps its clients."
+        let members = others.iter().chain([&master]);
+        let changed_at = members.map(|it| self.history.pods[it].promoted_at).max();
+        let is_in_time = changed_at.is_some_and(|at| write.at <= at + DISPUTE_TIME);
+        if write.is_disputed && is_in_time && !write.is_confirmed {
+            return Ok(Alert::Optional);
+        }
         if write.is_unsynced && self.storage == Storage::Everysec {
             // The recipe needs a replica that has kept running, and can write its AOF.
             let has_kept_running = |pod: &usize| {
@@ -235,7 +243,8 @@ impl World {
         }
         if !history.received.contains(key) {
             // "Writes that this replica had not received", if it was current.
-            let is_recent = history.promoted_at <= write.at + MAX_REPLICA_AGE + LAST_SECONDS;
+            let is_recent = (write.at..=write.at + MAX_REPLICA_AGE + LAST_SECONDS)
+                .contains(&history.promoted_at);
             // A replica that has kept running may replace the last seconds of a disk, which is saved.
             let is_last = |it: &Disk| {
                 it.rescued.contains(key) && it.written.changed_at <= write.at + LAST_SECONDS

@@ -137,6 +137,23 @@ fn neither_of_two_equal_sides_takes_over_while_the_shards_get_more_nodes() {
     assert_eq!(world.takeovers, 0);
 }
 
+/// The former master knows nothing of the result, and keeps its majority.
+#[test]
+fn a_replica_that_is_cut_off_as_it_wins_a_vote_does_not_replace_later_writes() {
+    let mut world = World::on_three_machines(Rng::new(1), 3, 2);
+    world.settle();
+    let master = world.master_of(0).expect("a master");
+    let replica = world.others_of_shard(master)[0];
+    let others = world.indexes().filter(|pod| *pod != replica);
+    let blocked = others.flat_map(|pod| [(pod, replica), (replica, pod)]).collect();
+    world.partition_at_change = Some(Partition { blocked, ..Partition::default() });
+    world.elect(replica);
+    world.run_for(60 * SECOND);
+    world.partition = Partition::default();
+    world.heal();
+    assert_eq!(world.master_of(0), Some(master));
+}
+
 /// Its replica takes over the other slots, and the shard must not keep two masters.
 #[test]
 fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
