@@ -135,6 +135,8 @@ impl MasterHistory {
         let is_reached = |it: &&ReportedPosition| me.has_reached(it.replid.as_deref(), it.offset);
         let reached = self.positions.iter().rfind(is_reached).map(|it| it.reported_at);
         self.reached = self.reached.max(reached).filter(|at| *at >= oldest);
-        !me.rewriting_aof && self.reached.is_some_and(|at| now <= at + me.max_replica_age())
+        !me.rewriting_aof
+            && !me.is_flushed
+            && self.reached.is_some_and(|at| now <= at + me.max_replica_age())
     }
 }

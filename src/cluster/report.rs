@@ -121,6 +121,10 @@ pub struct Server {
     pub has_timer: bool,
     /// After a full sync the volume has the old data until the AOF is rewritten.
     pub rewriting_aof: bool,
+    /// This replica has discarded its keys for a full sync that has failed. Its volume still has
+    /// them, until it becomes a master and rewrites the AOF.
+    #[serde(default)]
+    pub is_flushed: bool,
     /// `None` without a volume.
     #[serde(default)]
     pub fsync: Option<Fsync>,

@@ -354,6 +354,7 @@ fn log_wait(wait: &Wait) {
         | Wait::ForeignNode(_)
         | Wait::SlotsOwnedElsewhere
         | Wait::Withheld(_)
+        | Wait::Flushed
         | Wait::Incomparable { .. }
         | Wait::MarkedSlot(_)
         | Wait::NoRoom { .. }

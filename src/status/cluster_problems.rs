@@ -67,6 +67,11 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         advice "run `redis-hive status` in the pod that the message names, and follow the advice about its files"
         see "reference/cluster.md#which-copy-wins"
         because DataNotLoaded LoadIncomplete ClusterVolumeUnusable;
+    ClusterDataFlushed "cluster-data-flushed" Outage
+        says "a replica has discarded its keys for a full sync that failed, and its volume has the best data of the shard"
+        means "the shard takes no writes, because this Redis would overwrite its volume with nothing if it became the master. A full sync fails, for example, if the master runs a newer Redis"
+        advice "restart that Redis, so that it loads its volume again: `kubectl delete pod POD`. Do not delete its PersistentVolumeClaim"
+        see "reference/cluster.md#which-copy-wins";
     ClusterIncomparable "cluster-incomparable" Outage
         says "the shard waits for a person, because either the disk of its master or a running replica has the newer data"
         means "the master has restarted with `appendfsync everysec`, so its disk may lack its last two seconds. The replica has kept running, but no state file shows whether it was in sync. It either has these seconds, or is older by any amount"

@@ -300,11 +300,17 @@ impl LocalRedis {
         let offset = info.number("master_repl_offset").unwrap_or(0);
         let since = self.slots_since.take().filter(|(slots, _)| *slots == table.myself.slots);
         let since = since.unwrap_or_else(|| (table.myself.slots.clone(), offset));
+        let keys = info.parts("db", "keys").sum();
+        // Redis switches its AOF off from the start of a load until a full sync has succeeded.
+        let is_flushed = self.has_aof
+            && keys == 0
+            && info.is("aof_enabled", "0")
+            && info.is("master_link_status", "down");
         let mut server = Server {
             open,
             cluster_ok: cluster.is("cluster_state", "ok"),
             node_timeout: Duration::from_millis(config.number("cluster-node-timeout").unwrap_or(0)),
-            keys: info.parts("db", "keys").sum(),
+            keys,
             offset,
             link: link(&info),
             electable: config.is(NO_FAILOVER, "no"),
@@ -319,6 +325,7 @@ impl LocalRedis {
             withheld: None,
             refusal: refusal(&info, config.number(MIN_REPLICAS).unwrap_or(0), rewriting_aof),
             rewriting_aof,
+            is_flushed,
             fsync: self.has_aof.then(|| fsync(&config)),
             replica_lag: info.parts("slave", "lag").max().unwrap_or(0),
             acknowledging: Some(acknowledging(&info)),

@@ -72,12 +72,14 @@ impl<'a> Cluster<'a> {
         let best = members().max_by_key(|pod| {
             let offset = if has_offsets && pod.server.open { pod.server.offset } else { 0 };
             let (keys, was_master) = (pod.server.keys, pod.node().has_slots());
-            let unrecorded = (keys > 0, self.epoch_of_data(*pod), was_master, offset, keys);
+            let has_data = keys > 0 || pod.server.is_flushed;
+            let unrecorded = (has_data, self.epoch_of_data(*pod), was_master, offset, keys);
             (recorded_rank(*pod).filter(|_| has_records), unrecorded, Reverse(pod.member()))
         });
         let on_disk = best.unwrap_or(self.me);
         let best = self.find_replica_ahead_of(on_disk)?.unwrap_or(on_disk);
         require(best.id() == self.me.id(), Wait::BetterCopy(best.member().to_owned()))?;
+        require(!best.server.is_flushed, Wait::Flushed)?;
         // Until its rewrite has ended, the disk of the new master would have older data than both.
         let are_files_ready = on_disk.server.is_rescued && !best.server.rewriting_aof;
         let wait = Wait::FilesNotReady(on_disk.member().to_owned());
@@ -96,6 +98,7 @@ impl<'a> Cluster<'a> {
             let (server, own) = (pod.server, pod.server.record.as_ref());
             if pod.node().master() != Some(master.id())
                 || server.link == Link::Never
+                || server.is_flushed
                 || server.refusal == Some(Refusal::Disk)
                 || master.server.has_excluded(pod.node())
             {

@@ -239,6 +239,11 @@ pub enum Wait {
         "this replica takes over when it has rewritten its AOF, and {0} has saved its own to rescued/"
     )]
     FilesNotReady(String),
+    #[error(
+        "this Redis has discarded its keys for a full sync that failed, and its volume has the best \
+         data of the shard"
+    )]
+    Flushed,
     #[error("this master stays closed until it has met most of the masters")]
     NoMajority,
     #[error("this node does not know the owners of all slots yet")]
@@ -333,6 +338,7 @@ impl Wait {
             Wait::StreamRuns | Wait::FilesNotReady(_) | Wait::Vote | Wait::HalfSilent(_) => {
                 Code::ClusterFailover
             }
+            Wait::Flushed => Code::ClusterDataFlushed,
             Wait::Incomparable { .. } => Code::ClusterIncomparable,
             Wait::MasterUnreachable => Code::ClusterMasterUnreachable,
             Wait::ServerTooOld => Code::ClusterResizeUnsupported,

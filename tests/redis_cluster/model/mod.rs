@@ -520,3 +520,21 @@ fn a_disk_that_is_far_ahead_of_its_record_wins_over_a_running_replica() {
     world.heal();
     assert_eq!((world.master_of(0), world.history.losses), (Some(master), 0));
 }
+
+#[test]
+fn a_replica_that_has_flushed_for_a_failed_sync_does_not_erase_its_volume() {
+    let (mut world, master, replica) = calm_world(Storage::Always);
+    world.write_rate = 0;
+    world.run_for(3 * SECOND);
+    world.kill_redis(replica);
+    world.pods[replica].is_too_old = true;
+    world.start(replica);
+    world.run_for(5 * SECOND);
+    assert_eq!(world.redis(replica).aof, AofState::Off);
+    world.lose_volume(master);
+    world.start(master);
+    world.run_for(30 * SECOND);
+    world.check(world.master_of(0).is_none(), "an empty node is the master");
+    world.heal();
+    assert_eq!(world.history.losses, 0);
+}

@@ -254,6 +254,11 @@ impl World {
                 self.kill_pod(replica);
                 self.start(replica);
             }
+            ("cluster-data-flushed", Some(pod), _) => {
+                self.note(pod, "==== a person deletes it");
+                self.kill_pod(pod);
+                self.start(pod);
+            }
             // The machine may be gone for good.
             ("cluster-pod-missing", _, Some(pod)) if self.rng.chance(1, 4) => {
                 self.note(pod, "==== a person replaces it, with an empty volume");

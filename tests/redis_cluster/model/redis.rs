@@ -293,6 +293,7 @@ impl Redis {
             withheld: None,
             refusal: self.refusal,
             rewriting_aof: matches!(self.aof, AofState::Rewriting(_)),
+            is_flushed: self.aof == AofState::Off,
             fsync: self.fsync,
             replica_lag: 0,
             acknowledging: Some(replicas),
