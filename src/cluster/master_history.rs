@@ -62,6 +62,9 @@ pub(crate) struct MasterHistory {
     positions: VecDeque<ReportedPosition>,
     /// When the newest position was reported that the replica has reached.
     reached: Option<Duration>,
+    /// The offset from which the master has the keys of all its slots. A replica that lags by a moment
+    /// could otherwise lack a whole batch, with keys of any age.
+    slots_offset: u64,
     pub last_contact: LastContact,
 }
 
@@ -95,6 +98,7 @@ impl MasterHistory {
             let Some(master) = report.server().filter(is_master) else { continue };
             let (replid, offset) = (master.replid.clone(), master.offset);
             self.positions.push_back(ReportedPosition { reported_at: now, replid, offset });
+            self.slots_offset = master.slots_offset;
             // Such a master may reopen after a restart without asking this replica. The replica
             // would still reach the positions of a master that gets no writes.
             let myself = master.table.get(me.table.myself.id);
@@ -136,6 +140,7 @@ impl MasterHistory {
         let reached = self.positions.iter().rfind(is_reached).map(|it| it.reported_at);
         self.reached = self.reached.max(reached).filter(|at| *at >= oldest);
         !me.rewriting_aof
+            && me.offset >= self.slots_offset
             && !me.is_flushed
             && self.reached.is_some_and(|at| now <= at + me.max_replica_age())
     }

@@ -538,3 +538,17 @@ fn a_replica_that_has_flushed_for_a_failed_sync_does_not_erase_its_volume() {
     world.heal();
     assert_eq!(world.history.losses, 0);
 }
+
+#[test]
+fn a_replica_that_is_known_to_lack_a_batch_is_not_current() {
+    let (mut world, master, replica) = calm_world(Storage::Everysec);
+    (world.write_rate, world.shards) = (0, 2);
+    world.run_for(2 * SECOND);
+    world.pods[replica].lags = true;
+    world.run_for(2 * SECOND);
+    world.kill_redis(master);
+    world.run_for(5 * SECOND);
+    world.pods[replica].lags = false;
+    world.heal();
+    assert_eq!((world.master_of(0), world.history.losses), (Some(master), 0));
+}

@@ -47,6 +47,8 @@ pub struct Redis {
     pub open: bool,
     pub electable: bool,
     pub offset: u64,
+    /// The offset at which the last batch arrived.
+    pub slots_offset: u64,
     /// The ID of the stream, and the one before the last promotion.
     pub replids: [u64; 2],
     /// The first replica makes a master begin a new stream.
@@ -95,6 +97,7 @@ impl Redis {
             open: false,
             electable: false,
             offset: 0,
+            slots_offset: 0,
             has_backlog: false,
             source: None,
             replids: [replid; 2],
@@ -297,7 +300,7 @@ impl Redis {
             fsync: self.fsync,
             replica_lag: 0,
             acknowledging: Some(replicas),
-            slots_offset: 0,
+            slots_offset: self.slots_offset,
             migration_starter: Some(starter),
             migrating: self.migration.is_some(),
             admitted: self.admitted.clone(),

@@ -624,6 +624,7 @@ impl World {
         let redis = self.redis(target);
         redis.keys.add_all(&keys);
         redis.offset += 1;
+        redis.slots_offset = redis.offset;
         redis.take(&slots);
         self.note_batch(target, slots);
         self.announce_change(target);
