@@ -62,7 +62,7 @@ pub struct History {
     batches: Vec<Batch>,
     pods: BTreeMap<usize, PodHistory>,
     /// The pods whose Redis has been suspended while they had no sidecar, since it last had a link.
-    unguarded: BTreeSet<usize>,
+    pub unguarded: BTreeSet<usize>,
     /// The time by which a sidecar must have counted a loss.
     alert_due: Option<Duration>,
     /// The number of alerts, and when that number last changed.
@@ -190,24 +190,26 @@ impl World {
         let is_lost = |key: &u16| slots.contains(*key) && !keys.contains(*key);
         let lost: Vec<u16> = self.history.writes.keys().copied().filter(is_lost).collect();
         for key in lost {
+            let write = &self.history.writes[&key];
+            let verdict = self.judge_loss(key, write, master);
             // The slot may yet go to the other master.
-            if self.is_disputed(master, key)
-                && self.pods[self.history.writes[&key].pod]
-                    .redis
-                    .as_ref()
-                    .is_some_and(|it| it.keys.contains(key))
+            let taker = self.pods[write.pod].redis.as_ref();
+            if verdict.is_err()
+                && self.is_disputed(master, key)
+                && taker.is_some_and(|it| it.keys.contains(key))
             {
                 continue;
             }
-            let write = self.history.writes.remove(&key).expect("a write");
             let name = self.pods[master].name();
-            match self.judge_loss(key, &write, master) {
+            match verdict {
                 Err(why) => self.check(false, &format!("{why}: {name} lacks {key}, {write:?}")),
-                Ok(Alert::Needed) if self.history.alerts.1 <= write.at => {
+                // With one shard, no other node remembers a master whose volume is lost.
+                Ok(Alert::Needed) if self.history.alerts.1 <= write.at && self.shards > 1 => {
                     self.history.alert_due.get_or_insert(self.now + SECOND);
                 }
                 Ok(_) => {}
             }
+            self.history.writes.remove(&key);
             self.history.losses += 1;
         }
     }

@@ -24,8 +24,12 @@ const SYNC_TIME: Duration = Duration::from_secs(3);
 const ABSENCE_TIME: Duration = NODE_TIMEOUT.saturating_mul(10);
 
 /// Their advice is to repair the network between the pods.
-const NETWORK_PROBLEMS: [&str; 3] =
-    ["cluster-no-majority", "cluster-master-unreachable", "cluster-short-wait"];
+const NETWORK_PROBLEMS: [&str; 4] = [
+    "cluster-no-majority",
+    "cluster-master-unreachable",
+    "cluster-waits-for-member",
+    "cluster-short-wait",
+];
 
 /// The times since which something has held for a pod without a break.
 #[derive(Clone, Copy, Default)]
@@ -124,6 +128,9 @@ impl Oracle {
             }
         }
         let has_lasted = |since: Option<Duration>, time| since.is_some_and(|it| now >= it + time);
+        for (pod, _) in world.writers().filter(|(_, slots)| !slots.is_empty()) {
+            self.services.retain(|shard, it| *shard != world.pods[pod].shard || it.master == pod);
+        }
         for master in masters {
             let (mut current, mut absent) =
                 (world.others_of_shard(master), world.others_of_shard(master));
@@ -195,6 +202,7 @@ impl Oracle {
                 return Some("a current replica and most masters are sound");
             }
             let can_reopen = world.has_volumes()
+                && shards.len() > 1
                 && world.reachable(*master).is_some_and(|it| it.me().id == *id)
                 && world.is_sound(*master)
                 && world

@@ -320,8 +320,8 @@ impl World {
         servers.iter().for_each(|index| self.replicate(*index));
         servers.iter().for_each(|index| self.write_aof(*index));
         sidecars.iter().for_each(|index| self.write_record(*index));
-        self.note_writes(&written);
         sidecars.iter().for_each(|index| self.check_absence(*index));
+        self.note_writes(&written);
     }
 
     /// The proof with which a master reopens alone rests on this.
@@ -336,7 +336,8 @@ impl World {
             Some(it.table.myself.id) == me.master()
                 && it.record.as_ref().is_some_and(|it| it.absent.contains(&me.id.to_string()))
         };
-        self.check(!{ disks }.any(lists_me), "a replica is current, but listed as absent");
+        let is_listed = { disks }.any(lists_me) && !self.history.unguarded.contains(&index);
+        self.check(!is_listed, "a replica is current, but listed as absent");
     }
 
     /// The blocked read of `local_redis/election_timer.rs`.
@@ -829,7 +830,7 @@ impl World {
         if holds {
             return;
         }
-        println!("{}", self.log[self.log.len().saturating_sub(70)..].join("\n"));
+        println!("{}", self.log[self.log.len().saturating_sub(120)..].join("\n"));
         for pod in &self.pods {
             let wait = pod.sidecar.as_ref().map(|it| &it.decision.wait);
             let redis =
