@@ -1,6 +1,8 @@
 //! `redis-hive cluster`, the sidecar of a node of Redis Cluster. Cluster does the sharding, the
-//! gossip and the votes. The sidecar does what people otherwise do by hand: it forms the cluster,
-//! replaces nodes and moves slots. It has no election and no proxy.
+//! gossip and the votes. The sidecar forms the cluster, replaces nodes and moves slots. It also
+//! decides which copy of a shard may become the master: it records how recent each copy is, ranks
+//! the copies, forces votes, and takes over without a vote where it can prove that to be safe.
+//! `docs/internals/cluster.md` has these rules and their reasons. There is no proxy.
 //!
 //! In each turn a sidecar reads its own Redis, publishes that as a report, and fetches the reports
 //! of other sidecars. One pure function turns them into commands for its own Redis only.
@@ -9,7 +11,7 @@
 //! |---|---|
 //! | `sidecar` | the loop, and its end after a signal |
 //! | [`rules`] | the pure function, with its actions and its reasons for waiting |
-//! | [`decider`], [`master_history`] | what the rules need to know about time |
+//! | [`decider`], [`master_history`], `absences` | what the rules need to know about time |
 //! | `local_redis` | reading the local Redis and its volume, and executing actions there |
 //! | `peers` | finding the other sidecars, and authenticating their reports |
 //! | `http`, [`status`], `problems`, [`master_change`] | probes, metrics, the status with its problems, and the web page |
