@@ -10,15 +10,16 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Subcommand, value_parser};
 use hive_cluster::identity::{ClusterName, Shard};
-use hive_cluster::status::{ClusterStatus, STATUS_PATH};
+use hive_cluster::status::ClusterStatus;
 use hive_cluster::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
 use hive_config::{Checked, Config, Flags, Outside, parse_duration};
 use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_redis::client::{AccessSettings, PasswordSource};
 
 use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
+use super::node_api::{self, Unanswered};
 use super::terminal::{print_line, sanitize};
-use super::{init_logging, node_api, run_service};
+use super::{init_logging, run_service};
 
 /// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
 const SHARED_FLAGS: [(&str, &str); 24] = [
@@ -369,9 +370,10 @@ async fn check_drained(
     staying: Shard,
     nodes_after_rollout: Option<u8>,
 ) -> Result<(), CommandError> {
-    let response = match node_api::get(http, STATUS_PATH, None).await {
+    let response = match node_api::get_status_for_check(http).await {
         Ok(response) => response,
-        Err(reason) => {
+        Err(Unanswered::Dropped(error)) => return Err(error),
+        Err(Unanswered::Silent(reason)) => {
             print_line(&format!("not checked: {reason}"));
             return Ok(());
         }

@@ -2,6 +2,7 @@
 //! conversion of responses into results and error messages.
 
 use std::future::Future;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -71,6 +72,35 @@ pub(super) async fn get(
 ) -> Result<FetchedResponse, String> {
     let addr = normalize_addr(addr);
     with_timeout(&addr, GET_TIMEOUT, client::fetch(&addr, "GET", path, "", secret)).await
+}
+
+/// Why a check before an upgrade or a rollback got no status.
+pub(super) enum Unanswered {
+    /// Nothing has accepted the connection, or answered in time. The change may be what repairs that.
+    Silent(String),
+    /// The connection was accepted and then closed or reset. The nodes may be healthy behind a proxy
+    /// that refuses the check, so the check must fail with this error.
+    Dropped(CommandError),
+}
+
+/// Sends `GET /status` to `addr`, for a check before an upgrade or a rollback.
+pub(super) async fn get_status_for_check(addr: &str) -> Result<FetchedResponse, Unanswered> {
+    let addr = normalize_addr(addr);
+    let exchange = async {
+        match client::fetch(&addr, "GET", "/status", "", None).await {
+            Err(error) if matches!(error.kind(), ConnectionReset | BrokenPipe) => Ok(Some(None)),
+            other => other.map(Some),
+        }
+    };
+    let response = with_timeout(&addr, GET_TIMEOUT, exchange).await.map_err(Unanswered::Silent)?;
+    response.ok_or_else(|| {
+        let error = format!(
+            "{addr} accepts the connection and closes it without an answer, so nothing was \
+             checked. A service mesh that demands mTLS does that: let it admit plain connections \
+             to this port, as docs/connect/networks.md#in-a-service-mesh describes"
+        );
+        Unanswered::Dropped((EXIT_FAILED, error))
+    })
 }
 
 /// Parses the body of a response as JSON, whatever its status code.

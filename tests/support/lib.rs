@@ -6,7 +6,7 @@
 //!   [`agreement`] and [`node_logs`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
-//! - Single servers: [`redis_server`], [`fake_redis`], [`dns`].
+//! - Single servers: [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
 //! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
@@ -19,6 +19,7 @@ pub mod chaos;
 pub mod client;
 pub mod clock;
 pub mod dns;
+pub mod dropping_server;
 pub mod fake_redis;
 pub mod files;
 pub mod fuzz_targets;

@@ -8,17 +8,30 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 
 use crate::cli::error::{CommandError, EXIT_FAILED};
-use crate::cli::node_api::{fetch_cluster_status, fetch_status, normalize_addr};
+use crate::cli::node_api::{
+    Unanswered, fetch_cluster_status, get_status_for_check, normalize_addr, parse_json,
+};
 use crate::cli::terminal::{print_line, sanitize};
 
-/// Asks every address of the name, because some may belong to dead pods. Succeeds if no node
-/// answers: the rollout may be what repairs the hive.
+/// Asks every address of the name, because some may belong to dead pods. Succeeds if all of them
+/// are silent: the rollout may be what repairs the hive.
 pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
     let mut requests = JoinSet::new();
     for node in lookup_host(normalize_addr(addr)).await.into_iter().flatten() {
-        requests.spawn(async move { fetch_status(&node.to_string()).await });
+        requests.spawn(async move { get_status_for_check(&node.to_string()).await });
     }
-    let responses: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    let (mut responses, mut dropped) = (Vec::<Status>::new(), None);
+    for result in requests.join_all().await {
+        match result {
+            Ok(response) => responses.extend(parse_json(addr, &response).ok()),
+            Err(Unanswered::Dropped(error)) => dropped = Some(error),
+            Err(Unanswered::Silent(_)) => {}
+        }
+    }
+    // One node that answers also reports on the others.
+    if let Some(error) = dropped.filter(|_| responses.is_empty()) {
+        return Err(error);
+    }
     let mut obstacles: Vec<_> = responses.iter().flat_map(obstacles).collect();
     obstacles.sort_by_key(|obstacle| matches!(obstacle, RolloutObstacle::Warning(_)));
     match obstacles.first() {

@@ -6,9 +6,11 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use hive_status::{MembersStatus, Status};
+use hive_test_support::dropping_server::{Ending, start_dropping_server};
 use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::has_program;
 use hive_test_support::process::{combined_output, run_command, run_for_stdout};
+use hive_test_support::redis_server::unused_address;
 use serde_json::{Value, json};
 
 use crate::helm::{KUBE_VERSION, chart_objects, newest_helm};
@@ -41,7 +43,8 @@ fn start_node(members: &str, has_leader: bool) -> String {
 }
 
 /// Runs the hook of the revision with these values. `client` is the image's program for HTTP.
-fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool> {
+/// Returns whether it has succeeded, and its output.
+fn run_hook(client: &str, values: &str, nodes: &[String]) -> Option<(bool, String)> {
     let objects = chart_objects(&newest_helm()?, values, KUBE_VERSION);
     let container = &hook(&objects)["spec"]["containers"][0];
     let programs = temp_dir();
@@ -55,9 +58,13 @@ fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool>
     script.args(&words[1..]).env_clear().env("PATH", &programs);
     script.envs(variables.map(|it| (expect_str(&it["name"]), expect_str(&it["value"]))));
     let output = run_command(script.env("NODES", nodes.join(" ")), b"");
-    let text = combined_output(&output);
-    assert_eq!(text.contains("would have no leader"), !output.status.success(), "{text}");
-    Some(output.status.success())
+    Some((output.status.success(), combined_output(&output)))
+}
+
+fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool> {
+    let (is_allowed, text) = run_hook(client, values, nodes)?;
+    assert_eq!(text.contains("would have no leader"), !is_allowed, "{text}");
+    Some(is_allowed)
 }
 
 fn hook(objects: &[Value]) -> &Value {
@@ -101,13 +108,26 @@ fn a_rollback_changes_the_members_only_as_an_upgrade_may() {
 
 #[test]
 fn a_node_that_does_not_answer_neither_stops_nor_skips_the_check() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let silent = listener.local_addr().expect("a local address").to_string();
-    std::thread::spawn(move || listener.incoming().for_each(drop));
-    let Some(alone) = allows_rollback("bash", THREE, std::slice::from_ref(&silent)) else { return };
-    assert!(alone);
-    let nodes = [silent, start_node("0 1 2 3", true)];
-    assert_eq!(allows_rollback("bash", THREE, &nodes), Some(false));
+    for client in ["wget", "bash"].into_iter().filter(|client| has_program(client)) {
+        let absent = [unused_address().to_string()];
+        let Some(alone) = allows_rollback(client, THREE, &absent) else { return };
+        assert!(alone, "{client}");
+        for (members, expected) in [("0 1 2 3", false), ("", true)] {
+            let nodes = [start_dropping_server(Ending::Close), start_node(members, true)];
+            assert_eq!(allows_rollback(client, THREE, &nodes), Some(expected), "{client}");
+        }
+    }
+}
+
+#[test]
+fn a_mesh_that_drops_the_connections_of_the_hook_stops_the_rollback() {
+    for client in ["wget", "bash"].into_iter().filter(|client| has_program(client)) {
+        for ending in [Ending::Close, Ending::Reset] {
+            let nodes = [unused_address().to_string(), start_dropping_server(ending)];
+            let Some((is_allowed, text)) = run_hook(client, THREE, &nodes) else { return };
+            assert!(!is_allowed && text.contains("#in-a-service-mesh"), "{client}: {text}");
+        }
+    }
 }
 
 #[test]

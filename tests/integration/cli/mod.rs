@@ -7,6 +7,7 @@ mod man_and_completions;
 mod node_process;
 mod run;
 mod status;
+mod upgrade_checks;
 
 use std::process::Stdio;
 

@@ -19,6 +19,20 @@ fetch_status() { # HOST:PORT
     fi
 }
 
+# Succeeds if the connection is accepted, and then closed or reset without an answer.
+drops_connection() { # HOST:PORT
+    if command -v wget >/dev/null; then
+        # Only the message tells this from a refused connection. The first one is that of BusyBox.
+        case $(timeout 3 wget -O /dev/null "http://$1/status" 2>&1) in
+        *'error getting response'* | *'No data received'* | *'reset by peer'*) ;;
+        *) false ;;
+        esac
+    else
+        # shellcheck disable=SC2016
+        timeout 3 bash -c 'trap "" PIPE; exec 3<>"/dev/tcp/${0%:*}/${0##*:}" && ! { printf "GET /status HTTP/1.0\r\n\r\n" >&3 && read -r <&3; }' "$1" 2>/dev/null
+    fi
+}
+
 # Prints the names that the second list lacks, one a line.
 missing_from() { # NAMES LIST
     for name in $(echo "$1" | tr , ' '); do
@@ -27,9 +41,10 @@ missing_from() { # NAMES LIST
 }
 
 members=$(echo "${MEMBERS-}" | sed 's/:witness//g')
-first_pod=${PODS%%,*} has_leader='' refused=''
+first_pod=${PODS%%,*} has_answer='' has_leader='' refused=''
 for node in $NODES; do
     status=$(fetch_status "$node" | tr -d ' "\r\n')
+    [ -z "$status" ] || has_answer=yes
     case $status in *listed:\[*) ;; *) continue ;; esac
     case ${status#*,leader:} in null*) ;; *) has_leader=yes ;; esac
     listed=$(echo "$status" | sed -e 's/.*listed:\[\([^]]*\)].*/\1/' -e 's/:witness//g')
@@ -43,6 +58,14 @@ for node in $NODES; do
     deleted=$(missing_from "$listed" "$members,$PODS" | sed -n -E "/^${first_pod%-0}-(witness-)?[0-9]+\$/p")
     if [ -n "$deleted" ] || { [ -n "$members" ] && [ "$changes" -gt 1 ]; }; then
         refused=$listed
+    fi
+done
+# The nodes may be healthy behind a proxy that refuses this pod.
+for node in $NODES; do
+    if [ -z "$has_answer" ] && drops_connection "$node"; then
+        echo "$node accepts the connection and closes it without an answer, so nothing was checked. A service mesh that demands mTLS does that:" \
+            "let it admit plain connections to this port, as docs/connect/networks.md#in-a-service-mesh describes" >&2
+        exit 1
     fi
 done
 # A hive without a leader has no clients to protect, and may need any change.
