@@ -272,6 +272,14 @@ impl Cluster {
         )
     }
 
+    /// Cuts the power of these nodes at the same moment. Their disks return without what was not synced.
+    pub fn cut_power(&mut self, disks: &[Disk], nodes: &[usize]) {
+        nodes.iter().for_each(|node| self.nodes[*node].freeze(NodePart::Both));
+        nodes.iter().for_each(|node| disks[*node].cut_power().expect("a power cut"));
+        self.kill(nodes);
+        nodes.iter().for_each(|node| disks[*node].remount().expect("the disk returns"));
+    }
+
     /// The value of a metric of a node, without the common beginning of its name.
     pub fn metric(&self, node: usize, name: &str) -> Option<u64> {
         let (_, page) =

@@ -134,14 +134,9 @@ impl Run {
         std::thread::sleep(Duration::from_millis(self.rng.between(0, 1200)));
 
         let all = self.cluster.all();
-        self.cluster.nodes.iter_mut().for_each(|node| node.freeze(NodePart::Both));
-        self.disks.iter().for_each(|disk| disk.cut_power().expect("a power cut"));
-        self.cluster.kill(&all);
+        self.cluster.cut_power(&self.disks, &all);
         written.extend(writer.into_iter().flat_map(|writer| writer.stop().acked));
-        for disk in &self.disks {
-            disk.remount().expect("the disk returns");
-            disk.free();
-        }
+        self.disks.iter().for_each(Disk::free);
         if volume != Volume::Returns {
             let script = r#"find "$1" -mindepth 1 -delete && { ! test -d "$2" || cp -a "$2/." "$1"; } && sync -f "$1""#;
             run_for_stdout(
