@@ -45,8 +45,8 @@ fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
     cluster.query::<()>(master, &["ACL", "DELUSER", "dev-shard-0"]).unwrap();
     keys.extend(cluster.write_keys("new", 100));
     wait::until("no replica may be elected", || {
-        let command = ["CONFIG", "GET", "cluster-replica-no-failover"];
-        replicas.iter().all(|it| cluster.query::<Vec<String>>(*it, &command).unwrap()[1] == "yes")
+        let name = "cluster-replica-no-failover";
+        replicas.iter().all(|it| cluster.setting(*it, name).as_deref() == Some("yes"))
     });
 
     cluster.nodes[master].kill(NodePart::Redis);

@@ -386,6 +386,11 @@ impl Cluster {
         Ok(redis::from_redis_value(value)?)
     }
 
+    /// The value of a setting of an open Redis.
+    pub fn setting(&self, node: usize, name: &str) -> Option<String> {
+        self.query::<Vec<String>>(node, &["CONFIG", "GET", name]).ok()?.pop()
+    }
+
     pub fn replication(&self, node: usize, field: &str) -> Option<String> {
         let info: String = self.query(node, &["INFO", "replication"]).ok()?;
         info_value(&info, field).map(str::to_owned)
