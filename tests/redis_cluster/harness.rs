@@ -32,6 +32,8 @@ pub const LIMIT: Duration = Duration::from_secs(90);
 /// So many writes reach every shard.
 const SOME_WRITES: u64 = 50;
 pub const VOLUMES: &str = "REDIS_APPENDFSYNC=always";
+/// Volumes as the chart sets them up by default.
+pub const EVERYSEC_VOLUMES: &str = "REDIS_APPENDFSYNC=everysec";
 
 pub fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("the variable is a number"))

@@ -13,7 +13,7 @@ use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::releases::{LATEST_RELEASE, find_release, release_to_record, stored_by};
 use hive_test_support::wait;
 
-use crate::harness::{Cluster, VOLUMES, options, options_with_default_limits};
+use crate::harness::{Cluster, EVERYSEC_VOLUMES, VOLUMES, options, options_with_default_limits};
 
 /// The releases that have Redis Cluster.
 const RELEASES: [&str; 2] = ["5962851e", "f4eac048"];
@@ -78,7 +78,7 @@ fn a_new_cluster_begins_with_the_backup_of_a_release() {
 #[ignore = "needs the latest release: a part of `tests/run all`"]
 fn the_released_version_and_this_one_form_one_cluster() {
     let Some(released) = find_release(LATEST_RELEASE) else { return };
-    let Some(options) = options_with_default_limits(&[VOLUMES]) else { return };
+    let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
     let mut cluster = Cluster::new(options);
     use_release(&mut cluster, &released);
     cluster.start_all();
