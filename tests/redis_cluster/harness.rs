@@ -561,6 +561,15 @@ impl Client {
         self.send(key, &["SET", key, "1"]).map(|(_, master)| master)
     }
 
+    /// The recipe of the manual: fails unless so many replicas confirm the write on its connection.
+    pub fn set_confirmed(&mut self, key: &str, replicas: u8) -> RedisResult<SocketAddr> {
+        let master = self.set(key)?;
+        match self.send_to(master, &["WAIT", &replicas.to_string(), "1000"])? {
+            Value::Int(count) if count >= replicas.into() => Ok(master),
+            _ => Err((redis::ErrorKind::Io, "too few replicas have confirmed the write").into()),
+        }
+    }
+
     pub fn exists(&mut self, key: &str) -> RedisResult<bool> {
         self.send(key, &["EXISTS", key]).map(|(value, _)| value == Value::Int(1))
     }
