@@ -15,6 +15,7 @@ mod clients;
 mod commands;
 mod credentials;
 mod failover;
+mod full_sync;
 mod harness;
 mod inputs;
 mod ipv6;
