@@ -8,7 +8,7 @@
 //! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
 //! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
 //! | `HIVE_SHARDING_SECONDS` | the length of the run with random faults on real servers |
-//! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts |
+//! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts, in each test that has them |
 
 mod audit;
 mod clients;
@@ -30,5 +30,6 @@ mod random_faults;
 mod recipes;
 mod refusals;
 mod resize;
+mod resize_outages;
 mod versions;
 mod web_page;
