@@ -13,6 +13,7 @@
 mod audit;
 mod clients;
 mod commands;
+mod confirmed_writes;
 mod credentials;
 mod failover;
 mod full_sync;

@@ -1,0 +1,99 @@
+//! With `appendfsync everysec`, a master's disk may lack writes that its replica has confirmed. That
+//! replica must then win although it is not current, but never against a disk with later writes.
+
+use std::time::Duration;
+
+use hive_local::nodes::NodePart;
+use hive_test_support::wait;
+
+use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof};
+use crate::harness::{
+    Cluster, EVERYSEC_VOLUMES, LIMIT, has_own_mounts, key_of, options_with_default_limits,
+    with_node_timeout,
+};
+
+/// Longer than the master needs to return and reopen.
+const REWRITE_TIME: Duration = Duration::from_secs(8);
+
+#[track_caller]
+fn assert_no_loss_is_counted(cluster: &Cluster) {
+    for node in cluster.all() {
+        let name = &cluster.nodes[node].name;
+        assert_eq!(cluster.metric(node, "data_losses_total"), Some(0), "{name}");
+    }
+}
+
+fn master_loses_power_after_full_sync(cause: Cause) {
+    if !has_own_mounts() {
+        return;
+    }
+    let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
+    let mut cluster = Cluster::new(with_node_timeout(options, 2000));
+    let Some(disks) = cluster.mount_disks() else { return };
+    cluster.start_all();
+    cluster.wait_until_complete();
+    let mut keys = cluster.write_keys("old", 300);
+    cluster.wait_until_recorded();
+    let ((master, replicas), mut client) = (cluster.roles(0), cluster.client());
+    let confirmed: Vec<_> = (0..50).map(|it| key_of(0, 3, &format!("confirmed{it}-"))).collect();
+
+    force_full_sync(&mut cluster, 0, cause, REWRITE_TIME);
+    for key in &confirmed {
+        wait::until("the write is confirmed", || client.set_confirmed(key, replicas.len() as u8));
+    }
+    cluster.cut_power(&disks, &[master]);
+    cluster.start(master);
+    assert!(replicas.iter().all(|replica| is_rewriting_aof(&cluster, *replica)));
+    cluster.wait_until_complete();
+
+    keys.extend(confirmed);
+    cluster.assert_has(&keys);
+    assert_no_loss_is_counted(&cluster);
+    let rescued = std::fs::read_dir(cluster.volume(master).join("rescued"));
+    let mut copies = rescued.expect("the master has kept its files").flatten();
+    assert!(copies.any(|copy| copy.path().join("appendonlydir").is_dir()));
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_replica_that_rewrites_its_aof_keeps_confirmed_writes_when_its_master_loses_power() {
+    master_loses_power_after_full_sync(Cause::BacklogOverrun);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_replica_that_has_not_opened_yet_keeps_confirmed_writes_when_its_master_loses_power() {
+    master_loses_power_after_full_sync(Cause::RedisRestart);
+}
+
+/// The replica has reached the master's record, but that record stood still while the master wrote.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_master_that_has_written_without_its_sidecar_and_its_replica_wins_with_its_disk() {
+    let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
+    let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
+    let mut keys = cluster.write_keys("old", 100);
+    cluster.wait_until_recorded();
+    let (master, replicas) = cluster.roles(0);
+    cluster.nodes[master].kill(NodePart::Sidecar);
+    cluster.wait_until_replicated();
+    cluster.query::<()>(master, &["ACL", "DELUSER", "dev-shard-0"]).unwrap();
+
+    let writer = cluster.start_writer("new");
+    wait::holds_for("the master has no replica", Duration::from_secs(6), || {
+        cluster.replication(master, "connected_slaves").as_deref() == Some("0")
+    });
+    keys.extend(writer.stop().acked);
+    // Without reports of its master, a replica stays current for six node timeouts.
+    wait::within("no replica is current", LIMIT, || {
+        let may_not_be_elected =
+            |it: &usize| cluster.setting(*it, "cluster-replica-no-failover") == Some("yes".into());
+        replicas.iter().all(may_not_be_elected)
+    });
+    cluster.kill(&[master]);
+    cluster.start(master);
+    cluster.wait_until_complete();
+    cluster.assert_has(&keys);
+    assert_eq!(cluster.roles(0).0, master);
+    assert_no_loss_is_counted(&cluster);
+}
