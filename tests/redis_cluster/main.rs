@@ -15,6 +15,7 @@ mod clients;
 mod commands;
 mod confirmed_writes;
 mod credentials;
+mod dead_replica;
 mod failover;
 mod full_sync;
 mod harness;
