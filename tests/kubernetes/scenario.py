@@ -810,6 +810,7 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "release": release,
     "sharding": lambda: sharding("sharding"),
     "sharding-dead-machine": lambda: sharding("sharding-dead-machine"),
+    "sharding-dead-replica": lambda: sharding("sharding-dead-replica"),
     "sharding-hooks": lambda: sharding("sharding-hooks"),
     "sharding-names": lambda: sharding("sharding-names", "sharding_names.py"),
     "sharding-outside": lambda: sharding("sharding-outside", "sharding_names.py"),

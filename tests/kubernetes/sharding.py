@@ -45,6 +45,10 @@ HELM_UPGRADE = [
 STABLE_MASTERS = 2 * 5 + 5
 # The longest time in seconds from the death of a machine until every shard takes writes.
 MAX_OUTAGE = 25
+# In seconds. A master that has served this long without its replica reopens alone after a restart.
+REPLICA_ABSENCE = 60
+# The longest time in seconds from the deletion of that master's pod until it serves again.
+MAX_REOPENING = 90
 
 # The acknowledged keys of all steps.
 written: list[str] = []
@@ -225,30 +229,32 @@ def wait_until_spread() -> dict:
     return status
 
 
+def connect_to_node(address: str) -> Redis:
+    return Redis(host=address, password=PASSWORD, socket_timeout=0.5, socket_connect_timeout=0.5,
+                 retry=Retry(NoBackoff(), 0))
+
+
+def find_tag(master: Redis) -> int:
+    """Returns a hash tag of the master's shard. It answers MOVED for the others."""
+    for tag in range(1000):
+        with suppress(RedisError):
+            master.exists(f"{{{tag}}}")
+            return tag
+    raise RuntimeError("the master serves no key")
+
+
 class ShardWriter(threading.Thread):
     """Writes to one shard, through any of its nodes that accepts it. `written` only gets the replicated keys."""
 
     def __init__(self, shard: dict, prefix: str, stop: threading.Event) -> None:
         super().__init__(daemon=True)
         nodes = sorted(shard["nodes"], key=lambda node: node["state"] != "master")
-        self.clients = [
-            Redis(host=node["address"], password=PASSWORD, socket_timeout=0.5, socket_connect_timeout=0.5,
-                  retry=Retry(NoBackoff(), 0))
-            for node in nodes
-        ]
+        self.clients = [connect_to_node(node["address"]) for node in nodes]
         self.prefix, self.stop = prefix, stop
         self.last_write = 0.0
 
-    def find_tag(self) -> int:
-        """Returns a hash tag of the shard. The master answers MOVED for the others."""
-        for tag in range(1000):
-            with suppress(RedisError):
-                self.clients[0].exists(f"{{{tag}}}")
-                return tag
-        raise RuntimeError("the master serves no key")
-
     def run(self) -> None:
-        tag = self.find_tag()
+        tag = find_tag(self.clients[0])
         for number in itertools.takewhile(lambda _: not self.stop.wait(0.02), itertools.count()):
             key = f"{{{tag}}} {self.prefix} {number}"
             try:
@@ -308,6 +314,56 @@ def dead_machines() -> None:
     uninstall()
 
 
+def restart_master(name: str, key: str) -> float:
+    """Replaces the pod of a master. Returns the seconds until the new pod has taken a write of this key."""
+
+    def find_pod() -> dict:
+        return next((pod for pod in list_pods(PODS) if pod["metadata"]["name"] == name), {})
+
+    old, deleted = find_pod()["metadata"]["uid"], time.monotonic()
+    # With more time, the only copy of a shard would wait for a replica to take over.
+    kubectl("delete", "pod", name, "--grace-period=1")
+    while time.monotonic() - deleted < MAX_REOPENING:
+        pod = find_pod()
+        if pod and pod["metadata"]["uid"] != old and "podIP" in pod["status"]:
+            with suppress(RedisError):
+                connect_to_node(pod["status"]["podIP"]).set(key, 1)
+                written.append(key)
+                return time.monotonic() - deleted
+        time.sleep(1)
+    print(kubectl("logs", name, "--all-containers", "--tail=20"), file=sys.stderr)
+    sys.exit(f"FAILED: {name} takes no writes {MAX_REOPENING} s after its restart")
+
+
+def dead_replica() -> None:
+    """A master restarts a minute after the machine of its replica has died, and must serve again by itself."""
+    upgrade("auth.existingSecret=redis-hive", "persistence.enabled=true")
+    master, replica = sorted(wait_until_spread()["shards"][0]["nodes"], key=lambda node: node["state"] != "master")
+    client, machine = connect_to_node(master["address"]), replica["machine"]
+    tag = find_tag(client)
+    run("ip", "link", "set", machine, "down")
+    try:
+        died = time.monotonic()
+        for number in itertools.takewhile(lambda _: time.monotonic() - died < REPLICA_ABSENCE, itertools.count()):
+            # Only the master's disk has these keys. A write may time out while another shard fails over.
+            with suppress(RedisError):
+                client.set(f"{{{tag}}} alone {number}", 1)
+                written.append(f"{{{tag}}} alone {number}")
+            time.sleep(0.05)
+        if not written:
+            sys.exit("FAILED: the master takes no writes without its replica")
+        seconds = restart_master(master["name"], f"{{{tag}}} restarted")
+    finally:
+        run("ip", "link", "set", machine, "up")
+    kubectl("wait", "--for=condition=Ready", f"node/{machine}", f"--timeout={TIMEOUT}s")
+    wait_until_complete(3)
+    name, lost = "a master restarts without replica", count_lost(connect())
+    print(f"{name:34} {seconds:5.1f} s {len(written):7} writes {lost:14} lost", flush=True)
+    if lost:
+        sys.exit(f"FAILED: {name}: acknowledged writes are lost")
+    uninstall()
+
+
 def upgrade_beside_pending_pod() -> None:
     """Pod 0 of shard 1 stays pending, because only the machine of pod 1 accepts pods."""
     machine = kubectl("get", "pod", f"{NAME}-1-1", "--output=jsonpath={.spec.nodeName}")
@@ -361,6 +417,7 @@ def hooks() -> None:
 SCENARIOS: dict[str, Callable[[], None]] = {
     "sharding": follow_manual,
     "sharding-dead-machine": dead_machines,
+    "sharding-dead-replica": dead_replica,
     "sharding-hooks": hooks,
 }
 
