@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::ClusterStatus;
 use hive_status::problem::Code;
+use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 
 use crate::audit::Audit;
@@ -67,6 +68,42 @@ fn four_shards_survive_the_death_of_each_machine() {
     }
     cluster.wait_until_complete();
     audit.finish();
+}
+
+/// The first master's replica gets two of four votes, and its attempt raises the epoch. Valkey votes
+/// within milliseconds, so the firewall keeps the request from the second master until that is dead.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn four_shards_recover_if_a_second_master_dies_just_before_the_vote_on_the_first() {
+    if !has_own_network() {
+        return;
+    }
+    let Some(mut cluster) = four_shards_on(EVEN) else { return };
+    let keys = cluster.write_keys("old", 100);
+    settle(&mut cluster);
+    let ((first, replicas), second) = (cluster.roles(0), cluster.roles(1).0);
+    let epoch = |cluster: &Cluster| {
+        let info: String = cluster.query(replicas[0], &["CLUSTER", "INFO"]).expect("the state");
+        info_value(&info, "cluster_current_epoch").expect("an epoch").to_owned()
+    };
+    let before = epoch(&cluster);
+    cluster.kill(&[first]);
+    // With an earlier cut, the replica and the second master would suspect each other.
+    std::thread::sleep(NODE_TIMEOUT * 2 / 3);
+    let [candidate, voter] = [replicas[0], second].map(|node| cluster.nodes[node].ip);
+    set_firewall(&format!("ip saddr {candidate} ip daddr {voter} drop;"));
+    wait::until("the vote begins", || epoch(&cluster) != before);
+    cluster.kill(&[second]);
+    set_firewall("");
+    assert_eq!(cluster.replication(replicas[0], "role").as_deref(), Some("slave"));
+
+    let mut client = cluster.client();
+    wait::within("all shards take writes", NODE_TIMEOUT * 12, || {
+        let takes_writes = (0..4).all(|shard| client.set(&key_of(shard, 4, "new")).is_ok());
+        let status = || cluster.status().map(|it| it.to_string()).unwrap_or_default();
+        takes_writes.then_some(()).ok_or_else(status)
+    });
+    cluster.assert_has(&keys);
 }
 
 /// Clients reach both sides. In the second round the packets to the machine still arrive.
