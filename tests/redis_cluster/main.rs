@@ -16,6 +16,7 @@ mod commands;
 mod confirmed_writes;
 mod credentials;
 mod dead_replica;
+mod election_timer;
 mod failover;
 mod full_sync;
 mod harness;
