@@ -13,8 +13,8 @@ use hive_test_support::wait;
 use hive_test_support::writer::WriteHistory;
 
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, has_own_network, options, set_firewall, state_of, wait_for_writes,
-    with_node_timeout,
+    Cluster, LIMIT, VOLUMES, has_own_network, key_of, options, set_firewall, state_of,
+    wait_for_writes, with_node_timeout,
 };
 
 /// The node timeout outlasts the test, so Cluster alone would never fail over.
@@ -33,6 +33,47 @@ fn a_master_that_dies_or_restarts_empty_is_replaced_without_the_timeout_of_clust
     cluster.assert_has(&keys);
     cluster.write_keys("new", 100);
     assert!(cluster.roles(0).0 != dead && cluster.roles(1).0 != restarted);
+}
+
+/// Each replica has more than the last report of the other one shows. In every second round one
+/// sidecar and the voters are slow for a moment, so both sidecars decide before the vote has ended.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn only_one_of_two_replicas_asks_for_votes() {
+    const MOMENT: Duration = Duration::from_millis(500);
+    let Some(mut options) = options(&[]) else { return };
+    (options.nodes_per_shard, options.addresses) = (3, 9);
+    let mut cluster = Cluster::formed(options);
+    let (writer, key) = (cluster.start_writer("key"), key_of(0, 3, "last"));
+    let mut client = cluster.client();
+    for round in 0..4 {
+        let (master, replicas) = cluster.roles(0);
+        let voters = [1, 2].map(|shard| cluster.roles(shard).0);
+        let requests = |cluster: &Cluster| -> Vec<usize> {
+            let logs = replicas.iter().map(|replica| cluster.log(*replica, "hive.log"));
+            logs.map(|log| log.matches("ask for votes").count()).collect()
+        };
+        let before = requests(&cluster);
+        wait_for_writes(&writer);
+        if round % 2 == 0 {
+            // Of two equal copies, the first one is the successor.
+            cluster.nodes[replicas[0]].freeze(NodePart::Sidecar);
+            wait::until("both replicas have a write", || client.set_confirmed(&key, 2));
+            voters.iter().for_each(|voter| cluster.nodes[*voter].freeze(NodePart::Redis));
+            cluster.nodes[master].kill(NodePart::Redis);
+            std::thread::sleep(MOMENT);
+            cluster.nodes[replicas[0]].thaw(NodePart::Sidecar);
+            std::thread::sleep(MOMENT);
+            voters.iter().for_each(|voter| cluster.nodes[*voter].thaw(NodePart::Redis));
+        } else {
+            cluster.nodes[master].kill(NodePart::Redis);
+        }
+        wait::within("the shard takes writes", LIMIT, || client.set(&key));
+        cluster.start(master);
+        cluster.wait_until_complete();
+        let askers = requests(&cluster).into_iter().zip(before).filter(|(now, then)| now > then);
+        assert_eq!(askers.count(), 1, "the replicas that have asked for votes in round {round}");
+    }
 }
 
 #[test]
