@@ -7,7 +7,7 @@
 //! | `HIVE_TEST_REDIS_SERVER` | the server, instead of Valkey 9.1 |
 //! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
 //! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
-//! | `HIVE_SHARDING_SECONDS` | the length of the run with random faults on real servers |
+//! | `HIVE_SHARDING_SECONDS` | the length of each run with random faults on real servers |
 //! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts, in each test that has them |
 
 mod audit;
@@ -30,6 +30,7 @@ mod operations;
 mod outages;
 mod problems;
 mod random_faults;
+mod random_power_cuts;
 mod recipes;
 mod refusals;
 mod resize;
