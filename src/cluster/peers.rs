@@ -28,6 +28,9 @@ use crate::settings::ClusterSettings;
 pub(crate) const REPORT_LIFE: ShortLimit = ShortLimit::from_millis(1_000);
 /// How long a command or a person waits for a report.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A closed node takes at least this long for each node in a round of requests to all of them.
+/// Otherwise the requests of a cluster that starts would grow with the square of its size.
+const ROUND_TIME_PER_NODE: Duration = Duration::from_millis(25);
 pub(crate) const REPORT_PATH: &str = "/node";
 
 /// The age of a report or a copy must include the time in which the machine was suspended.
@@ -143,6 +146,8 @@ pub(crate) struct Peers {
     client: ReportClient,
     peers: BTreeMap<IpAddr, Peer>,
     requests: JoinSet<(IpAddr, Result<Report, FetchError>)>,
+    /// When all of them were last asked.
+    round_at: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -160,12 +165,32 @@ struct Peer {
 
 impl Peers {
     pub fn new(client: ReportClient) -> Peers {
-        Peers { client, peers: BTreeMap::new(), requests: JoinSet::new() }
+        Peers { client, peers: BTreeMap::new(), requests: JoinSet::new(), round_at: None }
     }
 
     /// Asks the members of this shard and one other address in turn, so that calm times cost the
     /// same number of requests at any size. Waits half a turn; later answers count in the next one.
-    pub async fn refresh(&mut self, me: &Report, addresses: &BTreeSet<IpAddr>, everyone: bool) {
+    ///
+    /// With `everyone` it asks all addresses, and returns false while the last such round has expired
+    /// and the next is not due. The rules must not decide then, because they would take the nodes
+    /// that were not asked for silent ones.
+    pub async fn refresh(
+        &mut self,
+        me: &Report,
+        addresses: &BTreeSet<IpAddr>,
+        everyone: bool,
+    ) -> bool {
+        // Until Redis has loaded its data, no rule reads a report.
+        let needs_round = everyone && me.server().is_some();
+        let round_time = ROUND_TIME_PER_NODE * addresses.len() as u32;
+        let is_due = self.round_at.is_none_or(|at| boot_time() + TURN >= at + round_time);
+        let is_round = needs_round && (is_due || me.is_open());
+        self.round_at = is_round.then(boot_time).or(self.round_at);
+        self.ask(me, addresses, is_round).await;
+        !needs_round || self.round_at.is_some_and(is_recent)
+    }
+
+    async fn ask(&mut self, me: &Report, addresses: &BTreeSet<IpAddr>, everyone: bool) {
         self.peers.retain(|ip, peer| addresses.contains(ip) || peer.is_pending);
         for ip in addresses.iter().filter(|ip| **ip != me.ip) {
             // Each report has a table of all nodes, so keeping all would need quadratic memory.

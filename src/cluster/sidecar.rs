@@ -189,9 +189,9 @@ impl Sidecar {
         self.publisher.send_replace(Some(published.clone()));
         let Published { report: me, addresses, .. } = &*published;
 
-        self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
+        let has_reports = self.peers.refresh(me, addresses, self.last_decision.ask_everyone).await;
         // After a suspension of this process, the state of the local Redis may have changed.
-        if published.age() < peers::REPORT_LIFE.get() {
+        if has_reports && published.age() < peers::REPORT_LIFE.get() {
             let requester = self.requester.borrow().upgrade();
             self.decider.is_requested = requester.is_some();
             let decision = self.decider.turn(boot_time(), me, &self.peers.reports());
