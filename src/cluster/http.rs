@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hive_http::auth::Authorizer;
+use hive_http::help::{HELP_PATH, help_response};
 use hive_http::page::{asset_response, find_cluster_asset};
 use hive_http::response::{
     HttpResponse, json_response, method_not_allowed, metrics_response, not_found, probe_response,
@@ -164,6 +165,7 @@ impl HttpHandler for Router {
                 let metrics = Metrics(&published, self.settings.nodes_per_shard);
                 metrics_response(&metrics, request.headers())
             }
+            HELP_PATH => help_response(request.uri().query(), request.headers()),
             STATUS_PATH => json_response(StatusCode::OK, &self.status(&published).await),
             SWITCHOVER_PATH | SOURCES_PATH | SHARD_PATH => {
                 match self.authorizer.authorize(context, request.headers()) {

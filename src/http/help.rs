@@ -28,6 +28,7 @@ pages! {
     "operate/maintenance.md" "operate/migrate.md" "operate/restore.md" "operate/rotation.md"
     "operate/standby.md" "operate/troubleshooting.md" "operate/upgrade.md" "operate/volumes.md"
     "reference/data-transfers.md" "reference/guarantees.md" "reference/redis.md" "runbook.md"
+    "operate/cluster.md" "operate/volumes-kubernetes.md" "reference/cluster.md"
     "start/install.md" "start/modes.md" "start/production.md" "start/should-i-use-it.md"
 }
 

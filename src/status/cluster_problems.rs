@@ -42,7 +42,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterRolloutStuck "cluster-rollout-stuck" Outage
         says "only the highest pod of each shard works, and waits for {}: a rollout may be stuck"
         means "Kubernetes replaces the highest pod of each shard first, and waits until it is ready. That pod waits for the other pods of its shard, so a corrected value never reaches them. While a new cluster starts, this is normal for a minute"
-        advice "compare the pods: `kubectl get pods -L controller-revision-hash`. If the waiting pods have a newer revision than the others, delete the others. But pods that serve clients and have no volumes lose their data that way, so run `helm rollback` for those. Otherwise run `kubectl delete pod POD`"
+        advice "run `kubectl get pods -L controller-revision-hash`. If the pods in the message have the same revision as the others, find out with `kubectl describe pod` why they are down. If they have an older revision, they must be replaced. Pods that serve clients and have no volumes would lose their data, so in that case run `helm rollback` instead. To replace them, run `kubectl delete pod POD`"
         see "operate/cluster.md#a-rollout-that-does-not-finish";
     ClusterShardRemoved "cluster-shard-removed" Outage
         says "shard {} still has {} slots, but no nodes: start them (drainingShards) until the slots have moved"
@@ -111,8 +111,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         because ClusterRolloutStuck;
     ClusterPodMissing "cluster-pod-missing" Risk
         says "shard {} has {} of {} copies in service, because {} does not answer"
-        means "the pod is down, still starts, or is cut off. Until it is back, a failure or restart of another pod of this shard can stop the shard"
-        advice "first find out why the pod is down, and on which Kubernetes node it ran: `kubectl describe pod POD`. If it can return, wait for it. Go on only if that machine is switched off for good, and know that writes which only this pod had are then lost: all data of the shard, if no other pod has a copy. Run `kubectl delete node NODE`. If the volume was on that machine, also run `kubectl delete pvc data-POD --wait=false` and `kubectl delete pod POD`. You are done when `redis-hive status` shows no problem"
+        means "the pod is down, still starts, or is cut off. If its shard has no master, the shard may wait for it. Otherwise the next failure or restart in this shard can stop the shard"
+        advice "first find out why the pod is down, and on which Kubernetes node it ran: `kubectl describe pod POD`. If it can return, wait for it. The next steps lose the writes that only this pod had, which is all data of the shard if no other pod has a copy. Only if the machine is switched off for good, run `kubectl delete node NODE`. If the volume was on that machine, also run `kubectl delete pvc data-POD --wait=false` and `kubectl delete pod POD`. You are done when `redis-hive status` shows no problem"
         see "reference/cluster.md#a-pod-does-not-answer"
         because ClusterRolloutStuck ClusterOtherSecret;
     ClusterReportIgnored "cluster-report-ignored" Risk
@@ -216,14 +216,14 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         see "reference/cluster.md#redishiveclusterdatalost";
     ClusterIoThreads "cluster-io-threads" Notice
         says "no slots move, probably because this Valkey has `io-threads {}`: {}"
-        means "with I/O threads, a bug in Valkey 9.0 and 9.1 garbles the data that a master sends to the new owner while clients write to the moving slots. The slots stay where they are, and no data is lost"
-        advice "run `CONFIG SET io-threads 1` at the Redis of POD, and at every other master that gives slots away. Set the old value again when the resize has finished"
+        means "with I/O threads, a bug in Valkey 9.0 and 9.1 garbles the data that a master sends to the new owner while clients write to the moving slots. A failed batch often leaves a child process behind, which blocks all later batches. No data is lost"
+        advice "run `CONFIG SET io-threads 1` at every Redis of the cluster, also at the replicas. Then let a replica take over from this master: `kubectl delete pod POD`. Set the old value again when the resize has finished"
         see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterBatchFails "cluster-batch-fails" Notice
         says "no slots move, because a batch of slots has failed more than once"
         means "the slots stay where they are, and no data is lost. The sidecar tries again after a growing pause"
-        advice "remove the cause that the message names. The logs of both masters have more, for example `kubectl logs POD -c redis`"
-        see "operate/cluster.md#resize";
+        advice "remove the cause that the message names. The logs of both masters have more, for example `kubectl logs POD -c redis`. If that log repeats \"waiting before snapshotting due to active child process\", a bug of Valkey with `io-threads` is the likely cause: run `CONFIG SET io-threads 1` at every Redis, and then `kubectl delete pod POD`"
+        see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterResizeUnsupported "cluster-resize-unsupported" Notice
         says "slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4"
         means "older servers cannot move slots atomically, and Redis and Valkey cannot move slots to each other. All slots stay where they are"

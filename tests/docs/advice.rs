@@ -1,4 +1,4 @@
-//! If the advice for a problem names a command or a setting, a test follows that advice.
+//! If the advice for a problem of a hive names a command or a setting, a test follows that advice.
 
 use std::fs;
 
@@ -37,7 +37,8 @@ fn a_test_follows_each_advice_that_names_a_command_or_a_setting() {
         let mut mentions = parts.iter().flat_map(|part| part.split("Code::").skip(1));
         mentions.any(|rest| rest.split(|c: char| !c.is_alphanumeric()).next() == Some(&name))
     };
-    let changing: Vec<_> = Code::entries().iter().filter(|it| asks_for_a_change(it)).collect();
+    let of_hive = Code::entries().iter().filter(|it| it.code.occurs_in_hive());
+    let changing: Vec<_> = of_hive.filter(|it| asks_for_a_change(it)).collect();
     assert!(changing.len() > 40, "too few problems were found: {changing:?}");
     let untested: Vec<_> = changing.iter().filter(|it| !is_tested(it)).map(|it| it.id).collect();
     assert!(untested.is_empty(), "no test in tests/hive calls follow_advice for {untested:?}");

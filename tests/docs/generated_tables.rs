@@ -160,10 +160,22 @@ fn problem_tables() -> String {
     ] {
         write!(tables, "\n## {heading}\n\n").expect("a string has space");
         tables.push_str("| code | message | meaning | what to do |\n|---|---|---|---|\n");
-        tables.extend(
-            Code::entries().iter().filter(|entry| entry.severity == level).map(problem_row),
-        );
+        let of_hive = Code::entries().iter().filter(|entry| entry.code.occurs_in_hive());
+        tables.extend(of_hive.filter(|entry| entry.severity == level).map(problem_row));
     }
+    let of_cluster = Code::entries().iter().filter(|entry| entry.code.occurs_in_cluster());
+    let (shared, own): (Vec<_>, Vec<_>) = of_cluster.partition(|it| it.code.occurs_in_hive());
+    let shared: Vec<String> = shared.iter().map(|entry| format!("`{}`", entry.id)).collect();
+    write!(
+        tables,
+        "\n## Redis Cluster\n\nA cluster reports the problems below, and these of a hive: {}.\n\n\
+         Where several messages share a code, the table sums them up. `status` puts the name of the \
+         pod in the place of `POD`.\n\n\
+         | level | code | message | meaning | what to do |\n|---|---|---|---|---|\n",
+        shared.join(", ")
+    )
+    .expect("a string has space");
+    tables.extend(own.iter().map(|it| format!("| {} {}", it.severity.as_str(), problem_row(it))));
     tables
 }
 
