@@ -386,11 +386,3 @@ async fn check_drained(
         .or_else(rollout)
         .map_or(Ok(()), |it| Err((EXIT_FAILED, sanitize(&it))))
 }
-
-/// The output and the exit code of `redis-hive status`. With `--json` it prints `json`.
-pub(super) fn print_status(status: &ClusterStatus, json: Option<&str>) -> Result<(), CommandError> {
-    let text = json.map_or_else(|| status.to_string(), str::to_owned);
-    text.lines().for_each(|line| print_line(&sanitize(line)));
-    // The error has no message, because the output already lists the problems.
-    if status.is_healthy() { Ok(()) } else { Err((EXIT_FAILED, String::new())) }
-}

@@ -279,6 +279,22 @@ impl ClusterStatus {
         }
     }
 
+    /// The lines of the status without its problems and warnings. The headline is the first.
+    pub fn overview(&self) -> Vec<String> {
+        let rows = self.rows();
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        let table = rows.iter().map(|row| {
+            let cells = row.iter().enumerate();
+            let line: String = cells.map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
+            line.trim_end().to_owned()
+        });
+        let changes = self.shards.iter().filter_map(|shard| {
+            let MasterChange { at, reason, .. } = shard.master_change.as_ref()?;
+            Some(format!("the master of shard {} changed at {at}: {reason}", shard.shard))
+        });
+        [self.headline()].into_iter().chain(table).chain(changes).chain(self.notes()).collect()
+    }
+
     fn notes(&self) -> Vec<String> {
         let (shards, misplaced) = (self.wanted_shards, self.misplaced_slots);
         let resize = (misplaced > 0)
@@ -287,9 +303,7 @@ impl ClusterStatus {
             self.shards.iter().filter(|it| self.find_removal_obstacle(it.shard).is_none());
         let drained =
             drained.map(|it| format!("shard {} has no slots: remove its nodes", it.shard));
-        let problems = self.problems.iter().map(|problem| format!("problem: {problem}"));
-        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        resize.into_iter().chain(drained).chain(problems).chain(warnings).collect()
+        resize.into_iter().chain(drained).collect()
     }
 
     /// The heading, and a row for each shard.
@@ -318,22 +332,13 @@ impl ClusterStatus {
     }
 }
 
+/// The overview, and the messages without their explanations. That is all that a node up to 0.3.0
+/// sends.
 impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.headline())?;
-        let rows = self.rows();
-        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-        for row in &rows {
-            let cells = row.iter().enumerate();
-            let line: String = cells.map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
-            writeln!(f, "{}", line.trim_end())?;
-        }
-        for shard in &self.shards {
-            if let Some(MasterChange { at, reason, .. }) = &shard.master_change {
-                writeln!(f, "the master of shard {} changed at {at}: {reason}", shard.shard)?;
-            }
-        }
-        self.notes().iter().try_for_each(|note| writeln!(f, "{note}"))
+        self.overview().iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        self.problems.iter().try_for_each(|problem| writeln!(f, "problem: {problem}"))?;
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "warning: {warning}"))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::NodeState;
+use hive_status::problem::Code;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, Identity};
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::files::{TempDir, temp_dir};
@@ -110,7 +111,7 @@ fn only_a_rule_for_exactly_the_user_default_replaces_its_password() {
 }
 
 #[test]
-fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_them() {
+pub fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_them() {
     const PROBLEM: &str = "accepts clients without a login";
     let (dir, setting) = (temp_dir(), "user default on nopass ~* &* +@all");
     let Some(mut cluster) = start_node_with_password(&dir, setting) else { return };
@@ -121,13 +122,15 @@ fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_t
     );
 
     cluster.start_all();
+    cluster.wait_for_code(Code::RedisOpen, PROBLEM);
     let (nodes, is_reported) = (cluster.nodes.len(), |it: &&String| it.contains(PROBLEM));
     cluster.wait_for("only this problem is left, at every node", |status| {
         let counts = [status.problems.len(), status.problems.iter().filter(is_reported).count()];
         status.writable_slots == SLOT_COUNT && counts == [nodes; 2]
     });
     let (code, output) = cluster.run(0, &["status"]);
-    assert!(code == 1 && output.contains("shard0-0: the Redis at"), "{output}");
+    let parts = ["\n! shard0-0: the Redis at", "[redis-open]", "\n  -> ", "\n  see docs/"];
+    assert!(code == 1 && parts.iter().all(|part| output.contains(part)), "{output}");
     assert!(cluster.log(0, "hive.log").contains(PROBLEM));
 
     for node in cluster.all() {

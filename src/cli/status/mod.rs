@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hive_cluster::status::ClusterStatus;
 use hive_status::{Status, timestamp_now};
-use text::{DetailLevel, StyledLine, render_status, status_lines};
+use text::{DetailLevel, StyledLine, cluster_lines, paint, render_status, status_lines};
 pub(super) use text::{
     leader_changes, master_since, or_earlier, primary_cause, was_not_seen, writes_line,
 };
@@ -39,7 +39,12 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
     let status = match response.status {
         AnyStatus::Hive(status) => status,
         AnyStatus::Cluster(status) => {
-            return super::cluster::print_status(&status, args.json.then_some(&*response.body));
+            write_stdout(match args.json {
+                true => response.body.lines().map(|line| sanitize(line) + "\n").collect(),
+                false => paint(cluster_lines(&status, output_width()), use_colours(&io::stdout())),
+            });
+            // The error has no message, because the output already lists the problems.
+            return if status.is_healthy() { Ok(()) } else { Err((EXIT_FAILED, String::new())) };
         }
     };
 
@@ -80,9 +85,7 @@ impl AnyStatus {
     fn lines(&self, detail: DetailLevel) -> Vec<StyledLine> {
         match self {
             AnyStatus::Hive(status) => status_lines(status, detail, output_width()),
-            AnyStatus::Cluster(status) => {
-                status.to_string().lines().map(|line| (TextStyle::Plain, sanitize(line))).collect()
-            }
+            AnyStatus::Cluster(status) => cluster_lines(status, output_width()),
         }
     }
 }

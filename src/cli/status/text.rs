@@ -6,6 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use hive_cluster::status::ClusterStatus;
 use hive_election::Cause;
 use hive_status::journal::{Transition, TransitionKind};
 use hive_status::node_names::{NodeDirectory, NodeNames};
@@ -65,8 +66,26 @@ pub(super) fn render_status(
     width: usize,
     colours: bool,
 ) -> String {
-    let lines = status_lines(status, detail, width).into_iter();
-    lines.map(|(style, line)| style.paint(&line, colours) + "\n").collect()
+    paint(status_lines(status, detail, width), colours)
+}
+
+pub(super) fn paint(lines: Vec<StyledLine>, colours: bool) -> String {
+    lines.into_iter().map(|(style, line)| style.paint(&line, colours) + "\n").collect()
+}
+
+/// The page of a Redis Cluster. As in a hive, the problems follow the first line.
+pub(super) fn cluster_lines(status: &ClusterStatus, width: usize) -> Vec<StyledLine> {
+    let plain = |line: &str| (TextStyle::Plain, sanitize(line));
+    if status.diagnosis.is_empty() {
+        return status.to_string().lines().map(plain).collect();
+    }
+    let mut lines: Vec<_> = status.overview().iter().map(|line| plain(line)).collect();
+    let mut groups = group_by_cause(status.diagnosis.clone());
+    for group in groups.iter_mut().filter(|it| status.warnings.contains(&it.cause.text)) {
+        group.cause.text.insert_str(0, "warning: ");
+    }
+    lines.splice(1..1, problem_lines(&groups, width));
+    lines
 }
 
 /// The whole page, for a terminal of this width.
@@ -302,16 +321,20 @@ pub(crate) fn primary_cause(status: &Status) -> Option<Diagnosis> {
     group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
-/// Groups the problems by cause, the most severe first. The node sends each cause directly before
-/// its consequences.
+/// Groups the problems by cause, the most severe first.
 fn group_problems(status: &Status) -> Vec<ProblemGroup> {
-    let mut groups: Vec<ProblemGroup> = Vec::new();
     // Older versions send no diagnosis, so it is inferred from other fields. A healthy standby site
     // also has no diagnosis, but its refusal of clients must not be taken for a problem. Older
     // versions are never standby sites.
     let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
     let problems =
         if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() };
+    group_by_cause(problems)
+}
+
+/// The node sends each cause directly before its consequences.
+fn group_by_cause(problems: Vec<Diagnosis>) -> Vec<ProblemGroup> {
+    let mut groups: Vec<ProblemGroup> = Vec::new();
     for problem in problems {
         match groups.last_mut().filter(|_| problem.cause.is_some()) {
             Some(group) => group.consequences.push(problem),
@@ -385,6 +408,9 @@ impl ProblemGroup {
             lines.push((TextStyle::Plain, format!("  so: {} more, see --json", omitted + 1)));
         }
         lines.extend(indented(TextStyle::Plain, "  -> ", &self.cause.advice));
+        if let Some(link) = &self.cause.manual {
+            lines.extend(indented(TextStyle::Faint, "  see ", link));
+        }
         lines
     }
 }
@@ -905,6 +931,7 @@ mod tests {
                 \x20 place, and no replication link is repaired\n\
                 \x20 so: there is no leader: no Redis accepts writes\n\
                 \x20 -> `redis-hive resume` when the work is done, or if writes wait\n\
+                \x20 see docs/operate/maintenance.md#pause-failovers\n\
                  ! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n"
             ),
             "{page}"
