@@ -26,8 +26,9 @@ const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: PageAsset = ("/page/style.css", CSS, include_str!("page/style.css"));
 const ICON: PageAsset = ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg"));
 const TEXT: PageAsset = ("/page/text.js", JAVASCRIPT, include_str!("page/text.js"));
+const PROBLEMS: PageAsset = ("/page/problems.js", JAVASCRIPT, include_str!("page/problems.js"));
 
-const PAGE_ASSETS: [PageAsset; 11] = [
+const PAGE_ASSETS: [PageAsset; 12] = [
     ("/", HTML, include_str!("page/index.html")),
     STYLE,
     ICON,
@@ -38,16 +39,18 @@ const PAGE_ASSETS: [PageAsset; 11] = [
     ("/page/details.js", JAVASCRIPT, include_str!("page/details.js")),
     ("/page/clients.js", JAVASCRIPT, include_str!("page/clients.js")),
     ("/page/charts.js", JAVASCRIPT, include_str!("page/charts.js")),
+    PROBLEMS,
     TEXT,
 ];
 
 /// The page of a Redis Cluster.
-const CLUSTER_ASSETS: [PageAsset; 6] = [
+const CLUSTER_ASSETS: [PageAsset; 7] = [
     ("/", HTML, include_str!("page/cluster.html")),
     ("/page/cluster.css", CSS, include_str!("page/cluster.css")),
     ("/page/cluster.js", JAVASCRIPT, include_str!("page/cluster.js")),
     STYLE,
     ICON,
+    PROBLEMS,
     TEXT,
 ];
 
@@ -59,7 +62,7 @@ pub fn find_asset(path: &str) -> Option<PageAsset> {
 }
 
 pub fn find_cluster_asset(path: &str) -> Option<PageAsset> {
-    CLUSTER_ASSETS.into_iter().find(|(name, ..)| *name == path)
+    CLUSTER_ASSETS.into_iter().chain([HELP_STYLE]).find(|(name, ..)| *name == path)
 }
 
 pub fn asset_response((_, content_type, content): PageAsset) -> HttpResponse {

@@ -1,5 +1,6 @@
 // The page of a Redis Cluster: polls the status of this node, and shows it.
 
+import { byCause, listProblems } from './problems.js';
 import { clockTime, count, el, setText, svg, syncList } from './text.js';
 
 const SLOTS = 16384;
@@ -75,8 +76,7 @@ function showProblems() {
   find('problems').dataset.state = state;
   setText(find('summary'), words.join(' · '));
   document.title = `${words.join(' · ')} · ${status.name}`;
-  const texts = [...problems, ...warnings.map((text) => `Warning: ${text}`)];
-  setChildren(find('problem-list'), ...texts.map((text) => el('li', {}, text.replaceAll('`', ''))));
+  listProblems(find('problem-list'), byCause(status.diagnosis));
 }
 
 function showResize() {

@@ -6,6 +6,7 @@ import { showDetails } from './details.js';
 import { drawHive } from './drawing.js';
 import { listen } from './live.js';
 import * as model from './model.js';
+import { listProblems } from './problems.js';
 import { ago, bytes, clockTime, count, duration, el, setText, shorten, syncList } from './text.js';
 
 const MAX_TRANSITIONS = 256;
@@ -152,28 +153,8 @@ function showProblems(all) {
   const words = `${mark} ${model.writesWords(status, outage)} · ${found.length ? count(found.length, 'problem') : 'no problems'}`;
   find('problems').dataset.state = state;
   setText(find('summary'), words);
-  const items = found.map((it) => ({ ...it, key: it.text.replace(/\d+ s$/, '') }));
-  syncList(find('problem-list'), unique(items), problemItem, (item, it) => {
-    const [text, means, effects, advice] = item.children;
-    setText(text, it.text);
-    text.classList.toggle('grave', it.outage);
-    syncList(effects, it.effects.map((words) => ({ key: words, words })), () => el('li'), (line, { words }) => setText(line, words));
-    setText(means, it.means);
-    setText(advice.firstChild, it.advice ? `→ ${it.advice.replaceAll('`', '')} ` : '');
-    const more = advice.lastChild;
-    more.hidden = !it.codes[0];
-    if (!more.hidden) setText(more, `Help on ${it.codes[0]}`).setAttribute('href', `help?problem=${it.codes[0]}`);
-  });
+  listProblems(find('problem-list'), found);
   if (link.state !== 'lost') document.title = `${words} · ${status.name.replace(/\.$/, '')}`;
-}
-
-/** A problem with its meaning, its consequences and advice. */
-function problemItem() {
-  return el('li', {}, el('span'), el('p'), el('ul'), el('p', {}, el('span'), el('a')));
-}
-
-function unique(items) {
-  return [...new Map(items.map((it) => [it.key, it])).values()];
 }
 
 function showAnswers(all, history) {

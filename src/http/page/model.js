@@ -1,5 +1,6 @@
 // Texts and states for the page, from the status of a node. This module does not change the page.
 
+import { byCause } from './problems.js';
 import { bytes, clockTime, count, duration } from './text.js';
 
 /** A node without a message for this long is shown as silent. */
@@ -161,23 +162,9 @@ export function drainWords(all) {
   return no.length === results.length ? `no: ${some}${more}` : `yes, except ${some}${more}`;
 }
 
-/**
- * The problems, the most severe first: `{ outage, text, means, advice, effects, codes }`.
- * `effects` has the texts of a problem's consequences, and `codes` also has their codes.
- */
+/** The problems, the most severe first, in the form of `byCause`. */
 export function problems(status, all) {
-  const found = [];
-  for (const it of status.diagnosis) {
-    const outage = it.level === 'outage';
-    const group = it.cause === null ? undefined : found.at(-1);
-    if (group) {
-      group.effects.push(it.text);
-      group.codes.push(it.code);
-      group.outage ||= outage;
-    } else {
-      found.push({ outage, text: it.text, means: it.means, advice: it.advice, effects: [], codes: [it.code] });
-    }
-  }
+  const found = byCause(status.diagnosis);
   // Very new problems are not in the diagnosis yet.
   for (const it of all) {
     const reported = status.diagnosis.some((problem) => problem.nodes.includes(it.ip));

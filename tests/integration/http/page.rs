@@ -40,7 +40,7 @@ async fn every_file_has_the_security_headers() {
     for part in script.split('\'').filter(|part| part.starts_with("./")) {
         paths.push(format!("/page/{}", &part[2..]));
     }
-    assert_eq!(paths.len(), 11, "{paths:?}");
+    assert_eq!(paths.len(), 12, "{paths:?}");
     for path in paths {
         let Response { head, body, .. } = get(node.addr, &path).await;
         let head = head.to_ascii_lowercase();
