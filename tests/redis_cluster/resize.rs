@@ -10,6 +10,7 @@ use hive_status::problem::Code;
 use hive_test_support::files::temp_dir;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait;
+use redis::ConnectionLike;
 
 use crate::harness::{
     Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, with_node_timeout,
@@ -41,6 +42,29 @@ fn keys_in(slots: std::ops::Range<u16>) -> impl Iterator<Item = String> {
     (0..).map(|number| format!("key{number}")).filter(move |key| slots.contains(&slot_of(key)))
 }
 
+/// Runs `during` while clients pipeline writes to these keys of a node.
+fn with_writes(cluster: &mut Cluster, node: usize, keys: &[String], during: impl Fn(&mut Cluster)) {
+    let clients = [(); 4].map(|()| cluster.login.connect(cluster.addr(node)).unwrap());
+    let mut pipeline = redis::pipe();
+    keys.iter().cycle().take(200).for_each(|key| _ = pipeline.cmd("SET").arg(key).arg("1"));
+    std::thread::scope(|scope| {
+        // The writers end with this closure, also if it panics.
+        let is_running = Arc::new(());
+        for mut client in clients {
+            let (pipeline, is_running) = (&pipeline, Arc::downgrade(&is_running));
+            // The replies are redirects once the slots have moved.
+            scope.spawn(move || {
+                while is_running.strong_count() > 0 && client.is_open() {
+                    let _ = pipeline.exec(&mut client);
+                    // At full speed, a replica on a busy machine never catches up.
+                    std::thread::sleep(Duration::from_millis(20));
+                }
+            });
+        }
+        during(cluster);
+    });
+}
+
 #[test]
 #[ignore = "a part of `tests/run all`"]
 pub fn status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left() {
@@ -49,33 +73,32 @@ pub fn status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left
     else {
         return;
     };
-    // The bug needs busy threads, and a snapshot that lasts until the target acknowledges.
-    let redis_conf = "io-threads 2\nio-threads-always-active yes".to_owned();
+    let redis_conf = "io-threads 2".to_owned();
     let mut cluster = Cluster::formed(LocalClusterOptions { redis_server, redis_conf, ..options });
+    let set = |cluster: &Cluster, node, setting, value| {
+        cluster.query::<()>(node, &["CONFIG", "SET", setting, value]).unwrap();
+    };
+    // The bug needs busy threads, and a snapshot that lasts until the target acknowledges.
+    let invite_the_bug = |cluster: &Cluster, node| {
+        set(cluster, node, "io-threads-always-active", "yes");
+        set(cluster, node, "rdb-key-save-delay", "25000");
+    };
     let master = cluster.roles(0).0;
     fill(&cluster, master, keys_in(4096..4352), 10);
-    cluster.query::<()>(master, &["CONFIG", "SET", "rdb-key-save-delay", "25000"]).unwrap();
-    let clients = [(); 4].map(|()| cluster.login.connect(cluster.addr(master)).unwrap());
-    let mut pipeline = redis::pipe();
     let keys: Vec<String> = keys_in(4096..4352).skip(100).take(20).collect();
-    keys.iter().cycle().take(200).for_each(|key| _ = pipeline.cmd("SET").arg(key).arg("1"));
-    std::thread::scope(|scope| {
-        // The writers end with this closure, also if it panics.
-        let is_running = Arc::new(());
-        // The replies are redirects once the slots have moved.
-        for mut client in clients {
-            let (pipeline, is_running) = (&pipeline, Arc::downgrade(&is_running));
-            scope.spawn(move || {
-                while is_running.strong_count() > 0 {
-                    let _ = pipeline.exec(&mut client);
-                }
-            });
-        }
+    invite_the_bug(&cluster, master);
+    with_writes(&mut cluster, master, &keys, |cluster| {
         cluster.add_shard(3);
         cluster.set_shards(4).unwrap();
         cluster.start_all();
         cluster.wait_for_code(Code::ClusterIoThreads, "has `io-threads 2`");
-        cluster.query::<()>(master, &["CONFIG", "SET", "io-threads", "1"]).unwrap();
+        cluster.all().into_iter().for_each(|node| set(cluster, node, "io-threads", "1"));
+        cluster.stop(master);
+    });
+    let successor = cluster.roles(0).0;
+    invite_the_bug(&cluster, successor);
+    with_writes(&mut cluster, successor, &keys, |cluster| {
+        cluster.start(master);
         cluster.wait_for("the slots move under the writes", |it| it.shards[0].slots == 4096);
     });
     cluster.wait_until_complete();
