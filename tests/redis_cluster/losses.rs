@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hive_cluster::status::NodeState;
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::files::{copy_dir, repo_root, temp_dir};
 use hive_test_support::redis_server::send;
@@ -54,7 +55,7 @@ fn each_row_of_the_table_of_losses_has_a_test() {
     for (row, (beginning, file, test)) in rows.into_iter().zip(TESTS_OF_ROWS) {
         assert!(row.starts_with(beginning), "{row}");
         assert!(
-            read(&format!("tests/redis_cluster/{file}.rs")).contains(&format!("\nfn {test}")),
+            read(&format!("tests/redis_cluster/{file}.rs")).contains(&format!("fn {test}")),
             "{test}"
         );
     }
@@ -166,7 +167,7 @@ fn a_master_starts_although_a_power_cut_has_torn_its_nodes_conf() {
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
+pub fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
     let (master, replicas) = cluster.roles(0);
@@ -180,6 +181,7 @@ fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
     cluster.start(master);
     let status = cluster.wait_until_complete().to_string();
     assert!(status.contains("shard 0 has lost data at 20"), "{status}");
+    cluster.wait_for_code(Code::ClusterDataLost, "shard 0 has lost data");
     let successor = cluster.roles(0).0;
     assert_eq!(cluster.metric(successor, "data_losses_total"), Some(1));
     assert!(cluster.log(successor, "hive.log").contains("cluster_data_lost"));
@@ -209,7 +211,7 @@ fn a_cluster_that_begins_anew_shows_the_time_of_its_formation() {
 /// Valkey replays transactions with the rights of the user `default`.
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
+pub fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
     let Some(mut options) = options(&[VOLUMES, "HIVE_REDIS_USERNAME=hive"]) else { return };
     let (dir, shop) = (temp_dir(), "user shop on >sesame ~* &* +@all");
     let password = dir.write("password", "sesame").display().to_string();
@@ -231,8 +233,8 @@ fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
         // No rights can be lent to a user that is on, so the shard must wait for a person.
         cluster.options.redis_conf = format!("user default on >other ~* +get\n{shop}");
         cluster.start_all();
-        cluster.wait_for_problem("Redis has skipped commands of its AOF");
-        let status = cluster.wait_for_problem("the shard waits for a person");
+        cluster.wait_for_code(Code::LoadIncomplete, "Redis has skipped commands of its AOF");
+        let status = cluster.wait_for_code(Code::ClusterDataWithheld, "waits for a person");
         assert_eq!(state_of(&status, cluster.nodes[master].ip), Some(NodeState::Closed));
         cluster.kill(&all);
         cluster.options.redis_conf = valid;

@@ -3,6 +3,7 @@
 
 use hive_cluster::slots::SLOT_COUNT;
 use hive_local::nodes::{HTTP_PORT, NodePart};
+use hive_status::problem::Code;
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::files::temp_dir;
 use hive_test_support::redis_server::{RedisServer, send};
@@ -13,15 +14,16 @@ use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_mounts, key_of, options};
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_master_that_refuses_writes_has_no_writable_slots() {
+pub fn a_master_that_refuses_writes_has_no_writable_slots() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(options);
     let (master, key, audit) = (cluster.roles(0).0, key_of(0, 3, "key"), Audit::start(&cluster, 3));
-    for (setting, value, error) in
-        [("maxmemory", "1", "OOM"), ("min-replicas-to-write", "5", "NOREPLICAS")]
-    {
+    for (setting, value, error, code) in [
+        ("maxmemory", "1", "OOM", Code::MemoryFull),
+        ("min-replicas-to-write", "5", "NOREPLICAS", Code::ClusterNoReplicas),
+    ] {
         cluster.query::<()>(master, &["CONFIG", "SET", setting, value]).unwrap();
-        let status = cluster.wait_for_problem(&format!("refuses writes with {error}")).to_string();
+        let status = cluster.wait_for_code(code, error).to_string();
         assert!(status.starts_with("dev: 5462 of 16384 slots take NO writes"), "{status}");
         assert_eq!(cluster.metric(master, "writable_slots"), Some(0));
         // The audit needs two samples of a state.
@@ -70,7 +72,7 @@ fn a_master_with_a_full_disk_hands_over() {
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_replica_with_another_password_names_that_cause() {
+pub fn a_replica_with_another_password_names_that_cause() {
     let Some(mut options) = options(&[]) else { return };
     let dir = temp_dir();
     let variables = |name: &str| {
@@ -86,7 +88,7 @@ fn a_replica_with_another_password_names_that_cause() {
     cluster.kill(&[replica]);
     cluster.options.env.extend(variables("new"));
     cluster.start(replica);
-    let status = cluster.wait_for_problem("refuses the password with which this Redis replicates");
+    let status = cluster.wait_for_code(Code::ClusterLinkRefused, "refuses the password");
     assert!(!status.to_string().contains("the sync with the master"), "{status}");
 }
 
