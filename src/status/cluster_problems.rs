@@ -75,7 +75,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterIncomparable "cluster-incomparable" Outage
         says "the shard waits for a person, because either the disk of its master or a running replica has the newer data"
         means "the master has restarted with `appendfsync everysec`, so its disk may lack its last two seconds. The replica has kept running, but no state file shows whether it was in sync. It either has these seconds, or is older by any amount"
-        advice "look in `kubectl logs -c redis` of the replica whether it was connected when the master ended. If it was not, or if you can do without those seconds, delete the pod of the replica, and the disk of the master wins. If it was, run `CLUSTER FAILOVER TAKEOVER` at the Redis of the replica, which replaces the data of the master"
+        advice "look in `kubectl logs -c redis` of the replica whether it was connected when the master ended. If it was not, or if you can do without those seconds, delete the pod of the replica, and the disk of the master wins. If it was, run `CLUSTER FAILOVER TAKEOVER` at the Redis of the replica (on port 6378 if port 6379 is closed), which replaces the data of the master"
         see "reference/cluster.md#which-copy-wins";
     ClusterRescueFails "cluster-rescue-fails" Outage
         says "the AOF of this former master cannot be saved to `rescued/`: {}"

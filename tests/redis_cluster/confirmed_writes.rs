@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::wait;
 
 use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof};
@@ -23,7 +24,7 @@ fn assert_no_loss_is_counted(cluster: &Cluster) {
     }
 }
 
-fn master_loses_power_after_full_sync(cause: Cause) {
+fn master_loses_power_after_full_sync(cause: Cause, can_rescue: bool) {
     if !has_own_mounts() {
         return;
     }
@@ -37,6 +38,10 @@ fn master_loses_power_after_full_sync(cause: Cause) {
     let ((master, replicas), mut client) = (cluster.roles(0), cluster.client());
     let confirmed: Vec<_> = (0..50).map(|it| key_of(0, 3, &format!("confirmed{it}-"))).collect();
 
+    let rescued = cluster.volume(master).join("rescued");
+    if !can_rescue {
+        std::fs::File::create(&rescued).and_then(|it| it.sync_all()).unwrap();
+    }
     force_full_sync(&mut cluster, 0, cause, REWRITE_TIME);
     for key in &confirmed {
         wait::until("the write is confirmed", || client.set_confirmed(key, replicas.len() as u8));
@@ -44,26 +49,39 @@ fn master_loses_power_after_full_sync(cause: Cause) {
     cluster.cut_power(&disks, &[master]);
     cluster.start(master);
     assert!(replicas.iter().all(|replica| is_rewriting_aof(&cluster, *replica)));
+    if !can_rescue {
+        cluster.wait_for_code(Code::ClusterRescueFails, "rescued");
+        wait::within("the rewrite ends", LIMIT, || !is_rewriting_aof(&cluster, replicas[0]));
+        wait::holds_for("no replica takes over", Duration::from_secs(2), || {
+            cluster.replication(replicas[0], "role").as_deref() == Some("slave")
+        });
+        std::fs::remove_file(&rescued).unwrap();
+    }
     cluster.wait_until_complete();
 
     keys.extend(confirmed);
     cluster.assert_has(&keys);
     assert_no_loss_is_counted(&cluster);
-    let rescued = std::fs::read_dir(cluster.volume(master).join("rescued"));
-    let mut copies = rescued.expect("the master has kept its files").flatten();
+    let mut copies = std::fs::read_dir(rescued).expect("the master has kept its files").flatten();
     assert!(copies.any(|copy| copy.path().join("appendonlydir").is_dir()));
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_replica_that_rewrites_its_aof_keeps_confirmed_writes_when_its_master_loses_power() {
-    master_loses_power_after_full_sync(Cause::BacklogOverrun);
+    master_loses_power_after_full_sync(Cause::BacklogOverrun, true);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+pub fn a_replica_waits_until_its_master_has_saved_its_files() {
+    master_loses_power_after_full_sync(Cause::BacklogOverrun, false);
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_replica_that_has_not_opened_yet_keeps_confirmed_writes_when_its_master_loses_power() {
-    master_loses_power_after_full_sync(Cause::RedisRestart);
+    master_loses_power_after_full_sync(Cause::RedisRestart, true);
 }
 
 /// The replica has reached the master's record, but that record stood still while the master wrote.

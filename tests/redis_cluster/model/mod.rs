@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use hive_cluster::decider::TURN;
 use hive_cluster::report::{RedisState, Refusal};
-use hive_cluster::rules::Action;
+use hive_cluster::rules::{Action, Wait};
 use hive_cluster::slots::layout;
 use hive_cluster::table::Health;
 use hive_test_support::rng::Rng;
@@ -551,4 +551,32 @@ fn a_replica_that_is_known_to_lack_a_batch_is_not_current() {
     world.pods[replica].lags = false;
     world.heal();
     assert_eq!((world.master_of(0), world.history.losses), (Some(master), 0));
+}
+
+/// The master has no sidecar when its first replica makes it begin a new stream.
+#[test]
+fn a_person_chooses_between_a_disk_and_a_replica_in_an_unrecorded_stream() {
+    for prefers_disk in [true, false] {
+        let (mut world, master, replica) = calm_world(Storage::Everysec);
+        world.write_rate = 0;
+        world.apply(Fault::AllPodsMove, 0);
+        world.pods[replica].replication_blocked = true;
+        world.indexes().for_each(|pod| world.start(pod));
+        world.run_for(10 * SECOND);
+        world.kill_sidecar(master);
+        world.bring_back(replica);
+        world.run_for(SECOND);
+        world.kill_redis(master);
+        world.start(master);
+        world.run_for(30 * SECOND);
+        let wait = &world.pods[master].sidecar.as_ref().expect("a sidecar").decision.wait;
+        world.check(matches!(wait, Some(Wait::Incomparable { .. })), "the shard does not wait");
+        if prefers_disk {
+            world.kill_pod(replica)
+        } else {
+            world.promote(replica)
+        }
+        world.heal();
+        assert_eq!(world.master_of(0), Some(if prefers_disk { master } else { replica }));
+    }
 }

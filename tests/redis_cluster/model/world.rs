@@ -564,7 +564,7 @@ impl World {
         }
     }
 
-    fn promote(&mut self, index: usize) {
+    pub fn promote(&mut self, index: usize) {
         let replid = self.rng.next_u64();
         self.note_promotion(index);
         self.redis(index).promote(replid);

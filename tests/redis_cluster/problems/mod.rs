@@ -7,9 +7,10 @@ use std::fs;
 
 use hive_cluster::FetchError;
 use hive_cluster::identity::ClusterName;
-use hive_cluster::report::{Link, RedisState, Report};
+use hive_cluster::report::{Link, RedisState, Report, ShardRecord};
 use hive_cluster::slots::layout;
 use hive_cluster::status::ClusterStatus;
+use hive_cluster::table::Health;
 use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, Problem};
 use hive_test_support::prerequisites::find_server;
@@ -18,7 +19,7 @@ use serde_json::json;
 use self::reports::Reports;
 use self::servers::{give_file, send_to_first, spoil_file, start_first};
 use crate::harness::{Cluster, VOLUMES, options};
-use crate::{credentials, losses, refusals, resize};
+use crate::{confirmed_writes, credentials, losses, refusals, resize};
 
 enum Provocation {
     /// Changes the reports of a healthy cluster.
@@ -43,6 +44,19 @@ fn provocation(code: Code) -> Provocation {
         ClusterDataWithheld => InReports(|it| {
             [0, 1].into_iter().for_each(|pod| it.restart(pod));
             it.server(1).withheld = Some("Redis has skipped commands".into());
+        }),
+        ClusterDataFlushed => InReports(|it| {
+            it.make_new(0);
+            it.server(0).table.others = it.server(2).table.others[1..].to_vec();
+            it.restart(1);
+            it.server(1).table.others[0].health = Health::AddressReused;
+            (it.server(1).keys, it.server(1).is_flushed) = (0, true);
+        }),
+        ClusterIncomparable => InReports(|it| {
+            it.restart(0);
+            let record = ShardRecord { epoch: 1, term: 1, was_master: true, ..Default::default() };
+            (it.server(0).record, it.server(0).ends_at_record) = (Some(record), true);
+            (it.server(1).link, it.server(1).rewriting_aof) = (Link::Down(1), true);
         }),
         ClusterFailover => InReports(|it| it.kill(0)),
         ClusterOtherSecret => InReports(|it| it.pods[1].error = Some(FetchError::OtherSecret)),
@@ -149,13 +163,16 @@ fn provocation(code: Code) -> Provocation {
         CertificatesUnread => AtServers(servers::spoil_certificate_of_redis),
         RewriteFails => AtServers(servers::fail_a_rewrite),
         DataNotLoaded => AtServers(servers::hide_a_dump),
-        ClusterRightsMissing => AtServers(servers::take_a_right_from_a_replica),
+        ClusterReplicaUnguarded => AtServers(servers::take_a_right_from_a_replica),
 
         ClusterDiskFull | ClusterDiskFails => {
             InTest(servers::a_full_disk_is_the_cause_of_refused_writes)
         }
         MemoryFull | ClusterNoReplicas => {
             InTest(refusals::a_master_that_refuses_writes_has_no_writable_slots)
+        }
+        ClusterRescueFails => {
+            InTest(confirmed_writes::a_replica_waits_until_its_master_has_saved_its_files)
         }
         ClusterLinkRefused => InTest(refusals::a_replica_with_another_password_names_that_cause),
         RedisOpen => InTest(
