@@ -96,9 +96,7 @@ impl Findings<'_> {
         let answering: BTreeSet<&String> = shard.nodes.iter().map(|node| &node.name).collect();
         let missing =
             |who: &str| Problem::new(Code::ClusterPodMissing, &[&number, &copies, &wanted, &who]);
-        let problems = if number >= self.status.wanted_shards && answering.is_empty() {
-            vec![Problem::new(Code::ClusterShardRemoved, &[&number, &shard.slots])]
-        } else if copies >= wanted {
+        let mut problems = if copies >= wanted {
             Vec::new()
         } else if answering.len() >= wanted {
             vec![Problem::new(Code::ClusterCopyMissing, &[&number, &copies, &wanted])]
@@ -108,6 +106,10 @@ impl Findings<'_> {
         } else {
             vec![missing("a member")]
         };
+        // Nothing shows whether the pods were removed too early, or are down in the middle of a shrink.
+        if number >= self.status.wanted_shards && answering.is_empty() {
+            problems.push(Problem::new(Code::ClusterShardRemoved, &[&number, &shard.slots]));
+        }
         problems.into_iter().map(|problem| problem.with_nodes(self.addresses(number))).collect()
     }
 

@@ -46,8 +46,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         see "operate/cluster.md#a-rollout-that-does-not-finish";
     ClusterShardRemoved "cluster-shard-removed" Outage
         says "shard {} still has {} slots, but no nodes: start them (drainingShards) until the slots have moved"
-        means "the pods of this shard were removed before its slots had moved, so clients cannot use the keys in these slots"
-        advice "do not delete the PersistentVolumeClaims of this shard. Raise the chart value `drainingShards` until its pods exist again, and lower it when `redis-hive status` says that the shard has no slots"
+        means "the pods of this shard are down, or were removed before its slots had moved, so clients cannot use the keys in these slots"
+        advice "do not delete the PersistentVolumeClaims of this shard. If `kubectl get pods` does not list its pods, raise the chart value `drainingShards` until they exist again, and lower it when `redis-hive status` says that the shard has no slots"
         see "operate/cluster.md#resize";
     ClusterNoMajority "cluster-no-majority" Outage
         says "{} of {} masters are silent, and without a majority no master takes writes"
@@ -58,7 +58,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterWaitsForMember "cluster-waits-for-member" Outage
         says "all members of a shard must answer before one of them becomes its master"
         means "the shard takes no writes, because a pod that does not answer, or still loads its data, may have the newest data"
-        advice "wait while a pod of the shard loads its data. Otherwise find the pod that is down with `kubectl get pods -o wide`, and bring it back"
+        advice "wait while a pod of the shard loads its data. Otherwise find the pod that is down with `kubectl get pods -o wide`, and bring it back. If all pods of the shard run, check that the network lets them reach each other on port 6391"
         see "reference/cluster.md#a-pod-does-not-answer"
         because ClusterPodMissing RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent;
     ClusterDataWithheld "cluster-data-withheld" Outage
@@ -114,7 +114,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         means "the pod is down, still starts, or is cut off. If its shard has no master, the shard may wait for it. Otherwise the next failure or restart in this shard can stop the shard"
         advice "first find out why the pod is down, and on which Kubernetes node it ran: `kubectl describe pod POD`. If it can return, wait for it. The next steps lose the writes that only this pod had, which is all data of the shard if no other pod has a copy. Only if the machine is switched off for good, run `kubectl delete node NODE`. If the volume was on that machine, also run `kubectl delete pvc data-POD --wait=false` and `kubectl delete pod POD`. You are done when `redis-hive status` shows no problem"
         see "reference/cluster.md#a-pod-does-not-answer"
-        because ClusterRolloutStuck ClusterOtherSecret;
+        because ClusterRolloutStuck ClusterShardRemoved ClusterOtherSecret;
     ClusterReportIgnored "cluster-report-ignored" Risk
         says "the sidecar at an address belongs to another cluster, advertises another address, or sends a report that cannot be read"
         means "the sidecars do not count that pod as a member. This does no harm if a pod of another cluster has received the address of a deleted pod"

@@ -199,7 +199,6 @@ fn run(seed: u64) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "it finds faults that are not fixed yet"]
 fn a_cluster_recovers_from_lasting_states_and_loses_only_what_the_manual_allows() {
     let steps = std::sync::Mutex::new(BTreeMap::<String, usize>::new());
     let count = |code| *steps.lock().unwrap().entry(code).or_default() += 1;
