@@ -14,6 +14,8 @@ const RESERVE_DIVISOR: u64 = 20;
 pub(super) struct Batches {
     started: u64,
     error: Option<String>,
+    /// The same, but it stays while the sidecar cancels later batches that hang.
+    last_error: Option<String>,
     /// The result of the last batch has not been read yet.
     is_pending: bool,
     /// Neither a batch nor its rights were left when this was last read.
@@ -25,6 +27,10 @@ impl Batches {
     pub fn note_start(&mut self, result: &Result<(), String>) {
         (self.started, self.is_pending) = (self.started + 1, result.is_ok());
         self.error = result.clone().err().or(self.error.take());
+    }
+
+    pub fn last_error(&self) -> Option<&String> {
+        self.last_error.as_ref()
     }
 
     /// Fills in the fields of `server` about resizing. `is_resizing` is whether slots are misplaced.
@@ -65,6 +71,7 @@ impl Batches {
             }
             self.is_pending = server.migrating;
         }
+        self.last_error = self.error.clone().or(self.last_error.take()).filter(|_| is_resizing);
         (server.batches, server.batch_error) = (self.started, self.error.clone());
 
         let number = |name| info.number(name).unwrap_or(0);

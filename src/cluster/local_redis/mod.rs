@@ -198,7 +198,7 @@ impl LocalRedis {
     /// The likely cause of a batch that Valkey has ended. Its I/O threads send new writes while the
     /// child process still sends the snapshot over the same connection, so the target reads garbage.
     pub fn blame_io_threads(&self, server: &Server) -> Option<Problem> {
-        let error = server.batch_error.as_ref()?;
+        let error = self.batches.last_error()?;
         (self.io_threads > 1 && server.migration_starter == Some(MigrationSide::Source))
             .then(|| Problem::new(Code::ClusterIoThreads, &[&self.io_threads, error]))
     }
