@@ -75,7 +75,7 @@ fn a_replica_that_rewrites_its_aof_keeps_confirmed_writes_when_its_master_loses_
 #[test]
 #[ignore = "a part of `tests/run all`"]
 pub fn a_replica_waits_until_its_master_has_saved_its_files() {
-    master_loses_power_after_full_sync(Cause::BacklogOverrun, false);
+    master_loses_power_after_full_sync(Cause::RedisRestart, false);
 }
 
 #[test]

@@ -89,10 +89,9 @@ impl<'a> Cluster<'a> {
     /// The best replica that has kept running, and has all that this restarted master has recorded.
     /// It has every write that `WAIT` has confirmed, and lacks no more than a current replica.
     pub(super) fn find_replica_ahead_of(&self, master: Pod<'a>) -> Result<Option<Pod<'a>>, Wait> {
-        let is_comparable = master.server.ends_at_record && master.node().has_slots();
-        let Some(record) = master.server.record.as_ref().filter(|_| is_comparable) else {
-            return Ok(None);
-        };
+        // The master may have lost its slots to that replica already, and have only an older report of it.
+        let record = master.server.record.as_ref().filter(|_| master.server.ends_at_record);
+        let Some(record) = record else { return Ok(None) };
         let mut ahead = Vec::new();
         for pod in self.pods_of(self.shard()) {
             let (server, own) = (pod.server, pod.server.record.as_ref());

@@ -500,6 +500,7 @@ fn a_running_replica_keeps_the_confirmed_writes_that_its_master_loses_in_a_power
         world.start_redis(replica, Duration::ZERO);
         world.run_for(3 * TURN);
         world.redis(replica).aof = AofState::Rewriting(world.now + 10 * SECOND);
+        world.redis(replica).open = turns % 3 == 0;
         world.run_for(SECOND + turns * TURN);
         world.cut_power(master);
         world.heal();
