@@ -25,6 +25,7 @@ pub struct Decider {
     table: Unchanged<Table>,
     configuration: Unchanged<Configuration>,
     current_epoch: Unchanged<u64>,
+    silent_master: Unchanged<NodeId>,
     wait: Unchanged<Wait>,
     /// `None` until the first state of the local Redis.
     master: Option<MasterHistory>,
@@ -51,6 +52,7 @@ impl Decider {
             table: Unchanged(None),
             configuration: Unchanged(None),
             current_epoch: Unchanged(None),
+            silent_master: Unchanged(None),
             wait: Unchanged(None),
             master: None,
             replica: None,
@@ -113,12 +115,14 @@ impl Decider {
             is_requested: self.is_requested,
             last_contact: &history.last_contact,
             contact_age: now.saturating_sub(history.last_contact.at),
+            silence: self.silent_master.age(now),
             absent: &absent,
             may_have_successor: self.absences.may_hide_successor(),
             batch: &self.batch,
-            table_age: self.table.get(now).map_or(Duration::ZERO, |(_, age)| age),
+            table_age: self.table.age(now),
             waiting: self.wait.get(now),
         });
+        self.silent_master.update(now, decision.silent_master.as_ref());
         self.wait.update(now, decision.wait.as_ref());
         self.recent.retain(|(_, repeat_at)| *repeat_at > now);
         decision
@@ -167,6 +171,10 @@ impl<T: Clone + PartialEq> Unchanged<T> {
         if self.0.as_ref().map(|(old, _)| old) != value {
             self.0 = value.map(|value| (value.clone(), now));
         }
+    }
+
+    fn age(&self, now: Duration) -> Duration {
+        self.get(now).map_or(Duration::ZERO, |(_, age)| age)
     }
 
     fn if_older(&self, now: Duration, age: Duration) -> Option<&T> {

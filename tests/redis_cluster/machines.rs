@@ -71,13 +71,10 @@ fn four_shards_survive_the_death_of_each_machine() {
 }
 
 /// The first master's replica gets two of four votes, and its attempt raises the epoch. Valkey votes
-/// within milliseconds, so the firewall keeps the request from the second master until that is dead.
+/// within milliseconds, so the test starts that vote itself, after the second death.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn four_shards_recover_if_a_second_master_dies_just_before_the_vote_on_the_first() {
-    if !has_own_network() {
-        return;
-    }
     let Some(mut cluster) = four_shards_on(EVEN) else { return };
     let keys = cluster.write_keys("old", 100);
     settle(&mut cluster);
@@ -88,13 +85,11 @@ fn four_shards_recover_if_a_second_master_dies_just_before_the_vote_on_the_first
     };
     let before = epoch(&cluster);
     cluster.kill(&[first]);
-    // With an earlier cut, the replica and the second master would suspect each other.
-    std::thread::sleep(NODE_TIMEOUT * 2 / 3);
-    let [candidate, voter] = [replicas[0], second].map(|node| cluster.nodes[node].ip);
-    set_firewall(&format!("ip saddr {candidate} ip daddr {voter} drop;"));
-    wait::until("the vote begins", || epoch(&cluster) != before);
+    // The time between the two deaths is a part of the fault.
+    std::thread::sleep(NODE_TIMEOUT * 5 / 6);
     cluster.kill(&[second]);
-    set_firewall("");
+    cluster.query::<()>(replicas[0], &["CLUSTER", "FAILOVER", "FORCE"]).expect("a vote");
+    wait::until("the vote begins", || epoch(&cluster) != before);
     assert_eq!(cluster.replication(replicas[0], "role").as_deref(), Some("slave"));
 
     let mut client = cluster.client();

@@ -17,6 +17,8 @@ pub struct Decision {
     pub wait: Option<Wait>,
     /// The next turn needs the reports of all nodes, and not only those of this shard.
     pub ask_everyone: bool,
+    /// The master of this replica, if all nodes that answer suspect it.
+    pub silent_master: Option<NodeId>,
     /// No slot depends on this node, so it may end after a signal.
     pub may_stop: bool,
 }

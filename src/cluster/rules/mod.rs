@@ -55,6 +55,8 @@ pub struct View<'a> {
     pub last_contact: &'a LastContact,
     /// The time since the last report of this replica's master.
     pub contact_age: Duration,
+    /// For how long the last turns have had the same [`Decision::silent_master`].
+    pub silence: Duration,
     /// The nodes that this master has served without for so long that they cannot be current.
     pub absent: &'a [NodeId],
     /// An absent node may have won a vote against this master, without any other node knowing.

@@ -18,6 +18,7 @@ impl Cluster<'_> {
     ) -> Result<(), Wait> {
         require(self.me.server.open, Wait::AllMembers(self.shard()))?;
         require(self.is_suspected_by_all(master), Wait::MasterUnreachable)?;
+        decision.silent_master = Some(master.id);
         let masters = self.me.table().nodes().filter(|node| node.has_slots());
         let (answering, silent): (Vec<_>, Vec<_>) =
             masters.partition(|it| self.pod(it.id).is_some());
@@ -26,7 +27,8 @@ impl Cluster<'_> {
         if answering.len() > silent.len() {
             self.is_successor_of(master)?;
             // Cluster holds no vote if another node has answered the voters at the master's address.
-            self.wait_out(Wait::Vote, stop_time)?;
+            // It also needs four node timeouts to repeat one that failed for lack of a majority.
+            require(self.view.silence >= stop_time, Wait::Vote)?;
             decision.actions.push(Action::Failover(FailoverReason::MasterDead));
             return Ok(());
         }
