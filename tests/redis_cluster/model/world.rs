@@ -43,6 +43,7 @@ pub struct Pod {
     /// Redis cannot load a full sync from a pod that is not too old itself.
     pub is_too_old: bool,
     pub disk_is_full: bool,
+    pub rewrites_slowly: bool,
     pub replication_blocked: bool,
     /// The replica keeps its link, and only gets new writes when a switchover pauses them.
     pub lags: bool,
@@ -702,7 +703,8 @@ impl World {
         redis.source = source;
         let Some(source) = source.filter(|_| !self.pods[index].lags) else { return };
         let (now, replid, has_volume) = (self.now, self.rng.next_u64(), self.has_volumes());
-        let rewrite_time = TURN * self.rng.pick(&[0, 1, 3, 7, 15]);
+        let turns = if self.pods[index].rewrites_slowly { &[40, 70][..] } else { &[0, 1, 3, 7] };
+        let rewrite_time = TURN * self.rng.pick(turns);
         let can_load = !self.pods[index].is_too_old || self.pods[source].is_too_old;
         let master = self.redis(source);
         if !std::mem::replace(&mut master.has_backlog, true) {
