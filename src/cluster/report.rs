@@ -317,9 +317,11 @@ impl Server {
         self.open && self.cluster_ok && self.table.myself.has_slots() && !self.hears(node)
     }
 
-    /// Whether the record of this master lists that node as absent.
+    /// Whether the record of this master lists that node as absent. A master without slots records
+    /// nothing, so it could never take the node off the list.
     pub fn has_excluded(&self, node: &Node) -> bool {
-        self.record.as_ref().is_some_and(|record| record.absent.contains(&node.id.to_string()))
+        let lists_it = |record: &ShardRecord| record.absent.contains(&node.id.to_string());
+        self.table.myself.has_slots() && self.record.as_ref().is_some_and(lists_it)
     }
 
     /// Whether this replica has the stream of its master up to this offset.

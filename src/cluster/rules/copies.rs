@@ -43,7 +43,8 @@ impl<'a> Cluster<'a> {
         // A restart ends no absence, but a new epoch may follow a time as a replica.
         let has_same_epoch = server.record.as_ref().is_some_and(|last| last.epoch == epoch);
         let is_absent = |node: &&Node| {
-            self.view.absent.contains(&node.id)
+            // The report can only announce an entry as a part of an earlier record.
+            (self.view.absent.contains(&node.id) && server.record.is_some())
                 || (has_same_epoch && server.has_excluded(node) && !server.hears(node))
         };
         let absent = server.table.others.iter().filter(is_absent).map(|it| it.id.to_string());

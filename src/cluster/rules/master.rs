@@ -87,9 +87,9 @@ impl Cluster<'_> {
             && self.shard_has_loaded(self.shard());
         let is_in_doubt = self.view.may_have_successor && self.is_calm();
         decision.ask_everyone |= is_in_doubt;
-        // A new epoch would also spoil a vote on a master that has failed.
+        // A node that suspects this master may be voting for a true successor.
         let is_undisputed = || {
-            self.is_confirmed_master() && !entries().any(|it| it.has_slots() && it.is_suspected())
+            self.is_confirmed_master() && !entries().any(|it| it.id == me.id && it.is_suspected())
         };
         if !(is_miscredited || (is_in_doubt && is_undisputed()))
             || !me.has_slots()

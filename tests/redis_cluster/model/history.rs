@@ -67,6 +67,8 @@ pub struct History {
     alert_due: Option<Duration>,
     /// The number of alerts, and when that number last changed.
     alerts: (usize, Duration),
+    /// Every loss is allowed.
+    pub is_unjudged: bool,
     /// The writes that were lost as the manual allows.
     pub losses: usize,
 }
@@ -164,7 +166,9 @@ impl World {
         };
         let is_linked =
             |it: &usize| self.reachable(*it).is_some_and(|it| it.source == Some(batch.target));
-        self.others_of_shard(batch.target).iter().all(is_linked) && self.indexes().all(knows)
+        self.writers().any(|(pod, _)| pod == batch.target)
+            && self.others_of_shard(batch.target).iter().all(is_linked)
+            && self.indexes().all(knows)
     }
 
     /// Judges the writes that a pod lacks when it begins to take writes for their slots.
@@ -220,12 +224,12 @@ impl World {
         let has_in_memory = |it: &Redis| it.keys.contains(key);
         let is_in_batch =
             |it: &Batch| it.slots.contains(key) && (it.target != master || write.at >= it.at);
-        if self.history.batches.iter().any(is_in_batch) {
+        if self.history.is_unjudged || self.history.batches.iter().any(is_in_batch) {
             return Ok(Alert::Optional);
         }
         // "A master is cut off, but keeps its clients."
-        let members = others.iter().chain([&master]);
-        let changed_at = members.map(|it| self.history.pods[it].promoted_at).max();
+        let rivals = self.others_of_shard(write.pod).into_iter().chain([write.pod]);
+        let changed_at = rivals.map(|it| self.history.pods[&it].promoted_at).max();
         let is_in_time = changed_at.is_some_and(|at| write.at <= at + DISPUTE_TIME);
         if write.is_disputed && is_in_time && !write.is_confirmed {
             return Ok(Alert::Optional);

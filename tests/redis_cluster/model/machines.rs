@@ -205,6 +205,8 @@ fn partition(seed: u64) -> usize {
     }
     if change < 4 {
         world.partition_at_change = world.rng.chance(3, 4).then(|| partition.clone());
+        // The manual sets no limit to what Cluster loses if no node hears of a new owner.
+        world.history.is_unjudged = world.partition_at_change.is_some();
         let pause = TURN * world.rng.between(5, 30) as u32;
         world.run_for(pause);
     }

@@ -581,3 +581,16 @@ fn a_person_chooses_between_a_disk_and_a_replica_in_an_unrecorded_stream() {
         assert_eq!(world.master_of(0), Some(if prefers_disk { master } else { replica }));
     }
 }
+
+#[test]
+fn a_replica_becomes_current_again_after_a_shrink_has_emptied_its_master() {
+    let (mut world, ..) = calm_world(Storage::Everysec);
+    let master = world.master_of(2).expect("a master");
+    let replica = world.others_of_shard(master)[0];
+    world.shards = 2;
+    world.heal();
+    let absent = vec![world.redis(replica).me().id.to_string()];
+    world.redis(master).disk.record.as_mut().expect("a record").absent = absent;
+    world.run_for(SECOND);
+    world.heal();
+}

@@ -5,7 +5,7 @@
 //! 2. Otherwise `status` names a step. A person takes it, until all slots take writes.
 //! 3. No more is lost than the manual allows. `history.rs` checks that in every turn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hive_cluster::decider::TURN;
@@ -147,46 +147,61 @@ impl Oracle {
     /// advice a person had to follow.
     pub fn judge(mut self) -> Vec<String> {
         let mut steps = Vec::new();
+        self.recover(&mut steps);
+        // A repair may restart a Redis, which is one more fault.
+        self.world.indexes().for_each(|pod| self.world.repair(pod));
+        self.recover(&mut steps);
+        self.world.heal();
+        steps
+    }
+
+    fn recover(&mut self, steps: &mut Vec<String>) {
+        // The first state is held until every timer has expired.
+        let mut is_held =
+            steps.is_empty() && self.world.indexes().any(|pod| !self.world.is_sound(pod));
         loop {
             let deadline = self.world.now + RECOVERY_TIME;
-            while self.world.now < deadline && (steps.is_empty() || !self.world.takes_all_writes())
-            {
+            self.run_for(SECOND);
+            while self.world.now < deadline && (is_held || !self.world.takes_all_writes()) {
                 self.run_for(SECOND);
             }
             if let Some((shard, reason)) = self.find_broken_promise() {
                 self.world.check(false, &format!("a shard stays down although {reason}: {shard}"));
             }
             if self.world.takes_all_writes() {
-                break;
+                return;
             }
             self.world.check(steps.len() < 40, "the steps do not end");
             steps.push(self.follow_status());
+            is_held = false;
         }
-        self.world.partition.blocked.clear();
-        self.world.heal();
-        steps
     }
 
     /// A shard that takes no writes although the manual promises that it does.
     fn find_broken_promise(&self) -> Option<(Shard, &'static str)> {
         let world = &self.world;
-        let owners = || {
-            let has_slots =
-                |it: &usize| world.pods[*it].disk().is_some_and(|it| it.table.myself.has_slots());
-            world.indexes().filter(has_slots).map(|it| world.pods[it].shard)
-        };
-        let mut shards: Vec<Shard> = owners().chain(self.services.keys().copied()).collect();
-        shards.sort_unstable();
-        shards.dedup();
-        // A shrink may have emptied a shard.
-        shards.retain(|it| *it < world.shards || owners().any(|owner| owner == *it));
+        let sound = world.indexes().filter(|pod| world.is_sound(*pod));
+        let tables = sound.filter_map(|pod| Some(world.reachable(pod)?.table()));
+        let owners = tables.flat_map(|table| table.nodes()).filter(|node| node.has_slots());
+        let shards: BTreeSet<Shard> = owners.map(|node| node.shard()).collect();
         let is_majority = |count: usize| count * 2 > shards.len();
         let reason = |shard: Shard| {
             let has_sound_master = world.members(shard).any(|pod| {
                 let redis = world.reachable(pod).filter(|_| world.is_sound(pod));
                 redis.is_some_and(|it| it.open && it.me().has_slots())
             });
-            if has_sound_master {
+            // The manual names this as a state that waits for a person.
+            let is_incomparable =
+                world.members(shard).filter(|it| world.is_sound(*it)).any(|pod| {
+                    world
+                        .status_at(pod)
+                        .diagnosis
+                        .iter()
+                        .any(|it| it.code == "cluster-incomparable")
+                });
+            if is_incomparable {
+                return None;
+            } else if has_sound_master {
                 return Some("its master is sound");
             } else if world.members(shard).all(|pod| world.is_sound(pod)) {
                 return Some("all its pods are sound");
@@ -213,9 +228,13 @@ impl Oracle {
         };
         let promised: Vec<_> = shards.iter().filter_map(|it| Some((*it, reason(*it)?))).collect();
         // A new cluster forms when all its pods answer.
-        let can_form = owners().next().is_some() || world.indexes().all(|it| world.is_sound(it));
+        let has_formed =
+            world.pods.iter().any(|it| it.disk().is_some_and(|it| it.record.is_some()));
+        let can_form = has_formed || world.indexes().all(|it| world.is_sound(it));
         let is_promised = is_majority(promised.len()) && can_form;
-        promised.into_iter().find(|(shard, _)| is_promised && !world.serves(*shard))
+        // An old table may still give slots to a shard that a shrink has emptied.
+        let is_down = |shard| !world.serves(shard) && !world.takes_all_writes();
+        promised.into_iter().find(|(shard, _)| is_promised && is_down(*shard))
     }
 
     /// Takes the first step that `status` names and that changes anything. Returns its code.

@@ -335,7 +335,11 @@ impl World {
         let disks = self.pods.iter().filter_map(Pod::disk);
         let lists_me = |it: &Disk| {
             Some(it.table.myself.id) == me.master()
-                && it.record.as_ref().is_some_and(|it| it.absent.contains(&me.id.to_string()))
+                && it.table.myself.has_slots()
+                && it.record.as_ref().is_some_and(|record| {
+                    record.epoch == it.table.myself.epoch
+                        && record.absent.contains(&me.id.to_string())
+                })
         };
         let is_listed = { disks }.any(lists_me) && !self.history.unguarded.contains(&index);
         self.check(!is_listed, "a replica is current, but listed as absent");
