@@ -106,14 +106,17 @@ impl Cluster<'_> {
     }
 
     /// A master that is cut off in the moment when it gets a batch keeps these slots, because its
-    /// replica takes over only the slots that it knows. The shard would then keep two masters.
+    /// replica takes over only the slots that it knows. The shard would then keep two masters. The
+    /// claim deletes the keys of the other one, so the master with more slots makes it: after a
+    /// collision of epochs, the former master may have the higher one.
     fn claim_leftover_slots(&self, decision: &mut Decision) -> Result<(), Wait> {
         let me = self.me.node();
-        let former = self.pods_of(self.shard()).map(Pod::node).filter(|it| it.epoch < me.epoch);
+        let rank = |node: &Node| (node.slots.len(), node.epoch);
+        let former = self.pods_of(self.shard()).map(Pod::node).filter(|it| rank(it) < rank(me));
         let leftover: Slots = former.map(|node| &node.slots).collect();
         let taken = self.slots_of_other_shards();
         let add = &(&leftover - &me.slots) - &taken;
-        if add.is_empty() || !me.has_slots() || me.slots.overlaps(&taken) {
+        if add.is_empty() || !me.has_slots() || me.slots.overlaps(&self.slots_of_others()) {
             return Ok(());
         }
         decision.ask_everyone = true;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hive_cluster::decider::TURN;
-use hive_cluster::slots::layout;
+use hive_cluster::slots::{Slots, layout};
 use hive_test_support::rng::Rng;
 
 use super::disk::Storage;
@@ -154,9 +154,9 @@ fn a_replica_that_is_cut_off_as_it_wins_a_vote_does_not_replace_later_writes() {
     assert_eq!(world.master_of(0), Some(master));
 }
 
-/// Its replica takes over the other slots, and the shard must not keep two masters.
-#[test]
-fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
+/// The target of a shrink is cut off as it gets a batch. Returns it, and the replica that has taken
+/// over its other slots.
+fn cut_off_target() -> (World, usize, usize) {
     let mut world = World::on_three_machines(Rng::new(1), 4, 2);
     world.settle();
     let target = world.master_of(0).expect("a master");
@@ -169,6 +169,13 @@ fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
     let replica = world.others_of_shard(target)[0];
     world.pods[replica].redis.as_mut().expect("Redis").disk.current_epoch += 2;
     world.run_for(4 * NODE_TIMEOUT);
+    (world, target, replica)
+}
+
+/// The shard must not keep two masters.
+#[test]
+fn a_master_that_is_cut_off_with_a_new_batch_loses_only_that_batch() {
+    let (mut world, target, _) = cut_off_target();
     let batch = &world.reachable(target).expect("Redis").me().slots - &layout(4)[0];
     world.partition = Partition::default();
     world.heal();
@@ -205,7 +212,7 @@ fn partition(seed: u64) -> usize {
     }
     if change < 4 {
         world.partition_at_change = world.rng.chance(3, 4).then(|| partition.clone());
-        // The manual sets no limit to what Cluster loses if no node hears of a new owner.
+        // The rules assume that some node hears of each new owner (`docs/internals/cluster.md`).
         world.history.is_unjudged = world.partition_at_change.is_some();
         let pause = TURN * world.rng.between(5, 30) as u32;
         world.run_for(pause);
@@ -230,4 +237,17 @@ fn partition(seed: u64) -> usize {
 fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
     run_seeds(|seed| _ = partition(seed), 10, &[11, 148, 2342]);
     assert!((0..20).any(|seed| partition(seed) > 0), "no partition has caused a takeover");
+}
+
+/// Redis gives the former target the highest epoch if another master has the epoch of its batch.
+#[test]
+fn a_former_target_with_the_highest_epoch_does_not_claim_the_slots_of_its_successor() {
+    let (mut world, target, replica) = cut_off_target();
+    let successor = world.redis(replica).me().clone();
+    world.redis(target).hear_claim(&successor);
+    world.redis(target).disk.current_epoch += 10;
+    world.redis(target).take(&Slots::default());
+    world.partition = Partition::default();
+    world.heal();
+    assert_eq!(world.data_losses, 1);
 }
