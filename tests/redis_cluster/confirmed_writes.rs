@@ -53,7 +53,9 @@ fn master_loses_power_after_full_sync(cause: Cause, can_rescue: bool) {
         cluster.wait_for_code(Code::ClusterRescueFails, "rescued");
         wait::within("the rewrite ends", LIMIT, || !is_rewriting_aof(&cluster, replicas[0]));
         wait::holds_for("no replica takes over", Duration::from_secs(2), || {
-            cluster.replication(replicas[0], "role").as_deref() == Some("slave")
+            cluster
+                .report(replicas[0])
+                .is_none_or(|it| it.server().is_none_or(|it| !it.is_master()))
         });
         std::fs::remove_file(&rescued).unwrap();
     }

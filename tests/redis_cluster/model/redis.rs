@@ -85,10 +85,14 @@ impl Redis {
                 node.health = Health::Reachable;
             }
         }
+        // A master deletes the keys that it has loaded for slots of other nodes.
+        let others: Slots = disk.table.others.iter().map(|node| &node.slots).collect();
+        let stays = |key: &u16| !disk.table.myself.is_master() || !others.contains(*key);
+        let keys = disk.written.keys.iter().filter(stays).collect();
         Redis {
             heard: disk.table.others.iter().map(|node| (node.id, loaded_at)).collect(),
             run_id: replid,
-            keys: disk.written.keys,
+            keys,
             disk,
             aof: AofState::Appending,
             fsync: None,
