@@ -13,8 +13,9 @@ use crate::identity::Shard;
 use crate::master_change::MasterChange;
 use crate::table::{Node, Table};
 
-/// The version of the reports and rules. Nodes of version 0 keep no record.
-pub const REPORT_VERSION: u32 = 1;
+/// The version of the reports and rules. Nodes of version 0 keep no record, and a replica of version 1
+/// never takes over from the disk of its master.
+pub const REPORT_VERSION: u32 = 2;
 /// A master pings its replicas every second, and Redis rounds the time to whole seconds. A replica
 /// that has heard nothing for longer than this misses writes, unless its master is dead.
 pub(crate) const MAX_SILENCE_IN_SYNC: u64 = 2;

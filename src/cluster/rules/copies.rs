@@ -97,6 +97,7 @@ impl<'a> Cluster<'a> {
         for pod in self.pods_of(self.shard()) {
             let (server, own) = (pod.server, pod.server.record.as_ref());
             if pod.node().master() != Some(master.id())
+                || pod.report.version < 2
                 || server.link == Link::Never
                 || server.is_flushed
                 || server.refusal == Some(Refusal::Disk)

@@ -267,6 +267,17 @@ fn a_shard_that_waits_names_the_missing_pod_first_with_a_warning_before_the_comm
     assert!(positions.is_sorted(), "{cause:?}");
 }
 
+/// Such a replica waits for the disk of its master, so the master must not wait for it in turn.
+#[test]
+fn a_master_does_not_leave_its_shard_to_a_replica_of_an_older_version() {
+    let Provocation::InReports(provoke) = provocation(Code::ClusterIncomparable) else { panic!() };
+    let mut reports = Reports::healthy();
+    provoke(&mut reports);
+    reports.pods[1].report.version = 1;
+    let status = reports.settle();
+    assert!(!status.problems.iter().any(|it| it.starts_with("shop-0-0: ")), "{status}");
+}
+
 #[test]
 fn each_missing_pod_explains_only_the_waits_of_its_own_shard() {
     let mut reports = Reports::healthy();
