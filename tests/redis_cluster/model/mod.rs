@@ -419,10 +419,15 @@ fn a_power_cut_at_any_turn_of_a_resize_loses_no_old_key() {
 fn only_one_of_two_replicas_asks_for_votes() {
     let mut world = World::new(Rng::new(1), 3, 3, Storage::Everysec);
     world.write_rate = 60;
-    for _ in 0..12 {
+    for round in 0..24 {
         world.heal();
         world.run_for(2 * SECOND);
-        world.kill_redis(world.master_of(0).expect("a master"));
+        let master = world.master_of(0).expect("a master");
+        let slow = world.others_of_shard(master)[round % 2];
+        world.pods[slow].lags = round % 4 < 2;
+        world.run_for(2 * TURN);
+        world.kill_redis(master);
+        world.pods[slow].lags = false;
         world.candidates.clear();
         world.run_for(3 * SECOND);
         world.check(world.candidates.len() == 1, "not exactly one replica has asked for votes");
@@ -472,6 +477,17 @@ fn a_master_that_has_long_served_without_its_replica_reopens_without_it() {
         world.heal();
         assert_eq!((world.history.losses, world.data_losses), (0, 0));
     }
+}
+
+#[test]
+fn a_master_only_reopens_alone_when_most_masters_confirm_it() {
+    let (mut world, master, replica) = calm_world(Storage::Always);
+    world.kill_pod(replica);
+    world.run_for(10 * redis::NODE_TIMEOUT);
+    (2..6).for_each(|pod| world.kill_sidecar(pod));
+    assert!(!reopens(&mut world, master));
+    (2..4).for_each(|pod| world.start(pod));
+    assert!(reopens(&mut world, master));
 }
 
 /// The replica returns in any turn around the one in which its master lists it, and the master gets

@@ -7,7 +7,7 @@ use std::fs;
 
 use hive_cluster::FetchError;
 use hive_cluster::identity::ClusterName;
-use hive_cluster::report::{Link, RedisState, Report, ShardRecord};
+use hive_cluster::report::{Fsync, Link, RedisState, Report, ShardRecord};
 use hive_cluster::slots::layout;
 use hive_cluster::status::ClusterStatus;
 use hive_cluster::table::Health;
@@ -265,6 +265,16 @@ fn a_shard_that_waits_names_the_missing_pod_first_with_a_warning_before_the_comm
     ];
     let positions = steps.map(|step| cause.advice.find(step).expect(step));
     assert!(positions.is_sorted(), "{cause:?}");
+}
+
+#[test]
+fn no_slots_move_while_a_replica_of_the_target_has_everysec() {
+    let mut reports = Reports::healthy();
+    reports.want_shards(2);
+    reports.server(1).fsync = Some(Fsync::Everysec);
+    let status = reports.settle();
+    assert_eq!(codes(&status), [Code::ClusterResizeWaits], "{status}");
+    assert!(status.problems[0].contains("does not sync every write"), "{status}");
 }
 
 /// Such a replica waits for the disk of its master, so the master must not wait for it in turn.
