@@ -236,6 +236,8 @@ fn partition(seed: u64) -> usize {
 #[test]
 fn a_takeover_never_gives_a_slot_two_masters_in_any_partition() {
     run_seeds(|seed| _ = partition(seed), 10, &[11, 148, 2342]);
+    // Each of these fails without one of the conditions of the takeover.
+    [17, 22, 37, 113].into_iter().for_each(|seed| _ = partition(seed));
     assert!((0..20).any(|seed| partition(seed) > 0), "no partition has caused a takeover");
 }
 

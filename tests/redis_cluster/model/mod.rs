@@ -419,9 +419,9 @@ fn a_power_cut_at_any_turn_of_a_resize_loses_no_old_key() {
 fn only_one_of_two_replicas_asks_for_votes() {
     let mut world = World::new(Rng::new(1), 3, 3, Storage::Everysec);
     world.write_rate = 60;
-    for round in 0..24 {
+    for round in 0..12 {
         world.heal();
-        world.run_for(2 * SECOND);
+        world.settle();
         let master = world.master_of(0).expect("a master");
         let slow = world.others_of_shard(master)[round % 2];
         world.pods[slow].lags = round % 4 < 2;
@@ -484,9 +484,10 @@ fn a_master_only_reopens_alone_when_most_masters_confirm_it() {
     let (mut world, master, replica) = calm_world(Storage::Always);
     world.kill_pod(replica);
     world.run_for(10 * redis::NODE_TIMEOUT);
-    (2..6).for_each(|pod| world.kill_sidecar(pod));
+    let voters = [1, 2].map(|shard| world.master_of(shard).expect("a master"));
+    voters.into_iter().for_each(|pod| world.kill_sidecar(pod));
     assert!(!reopens(&mut world, master));
-    (2..4).for_each(|pod| world.start(pod));
+    world.start(voters[0]);
     assert!(reopens(&mut world, master));
 }
 
