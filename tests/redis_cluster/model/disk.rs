@@ -32,7 +32,7 @@ pub struct Keys([u64; SLOT_COUNT as usize / 64]);
 
 impl Default for Keys {
     fn default() -> Keys {
-        Keys([0; _])
+        Keys([0; SLOT_COUNT as usize / 64])
     }
 }
 

@@ -395,11 +395,10 @@ impl World {
         else {
             return;
         };
-        let Some(Order { record, time, .. }) =
-            sidecar.orders.pop_front_if(|it| self.now >= it.done_at)
-        else {
+        if sidecar.orders.front().is_none_or(|order| self.now < order.done_at) {
             return;
-        };
+        }
+        let Order { record, time, .. } = sidecar.orders.pop_front().expect("an order");
         let is_appending = redis.aof == AofState::Appending && redis.refusal != Some(Refusal::Disk);
         if record.is_none() || is_appending {
             redis.disk.sync();
