@@ -229,6 +229,29 @@ mod tests {
     }
 
     #[test]
+    fn only_the_times_after_the_recorded_files_show_when_an_aof_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let aof = Aof { dir: dir.path().to_owned(), name: "a".to_owned() };
+        let manifest = "file i1 seq 1 type i\nfile i2 seq 2 type i\n";
+        fs::write(dir.path().join("a.manifest"), manifest).unwrap();
+        let (recorded, value) = ("#TS:200\r\n", "x".repeat(32));
+        let earlier = files(1, &[("i1", recorded.len() as u64)]);
+        for (tail, next_file, ends) in [
+            ("", "", true),
+            ("#TS:100\r\n*1\r\n$4\r\nPI", "", true),
+            ("#TS:101\r\n", "", false),
+            ("", "#TS:101\r\n", false),
+            (&format!("{value}#TS:101\r\n"), "", true),
+            (&format!("{value}{value}\r\n#TS:101\r\n"), "", false),
+        ] {
+            fs::write(dir.path().join("i1"), format!("{recorded}{tail}")).unwrap();
+            fs::write(dir.path().join("i2"), next_file).unwrap();
+            assert_eq!(aof.ends_by(&earlier, 100).unwrap(), ends, "{tail:?} {next_file:?}");
+        }
+        assert!(!aof.ends_by(&files(1, &[("rewritten", 0)]), u64::MAX).unwrap());
+    }
+
+    #[test]
     fn a_manifest_is_read_as_redis_reads_it() {
         let dir = tempfile::tempdir().unwrap();
         let aof = Aof { dir: dir.path().to_owned(), name: "a".to_owned() };

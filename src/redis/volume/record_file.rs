@@ -287,13 +287,14 @@ mod tests {
     }
 
     #[test]
-    fn the_level_of_writes_and_the_count_only_add_lines() {
+    fn the_level_of_writes_the_count_and_the_time_only_add_lines() {
         let earlier = encode(4, Some(&entry(500)));
         for (writes, counts_until) in
             [(WriteLevel::Unwritten, None), (WriteLevel::Confirmed, Some(Epoch(32)))]
         {
             let entry = Entry {
                 record: Record { writes, counts_until, ..entry(500).record },
+                time: counts_until.map(|_| 1_800_000_000),
                 ..entry(500)
             };
             let text = encode(4, Some(&entry));
