@@ -1,5 +1,6 @@
-//! For how long a master has served without each other node of its shard. Once such a node can no
-//! longer be current, the master lists it in its record, and need not wait for it after a restart.
+//! For how long a master has had no contact with each other node of its shard. Once such a node can
+//! no longer be current, the master lists it in its record, and need not wait for it after a restart.
+//! An absent node may also have won a vote that no other node has heard of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

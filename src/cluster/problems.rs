@@ -1,4 +1,4 @@
-//! The problems in the status of a cluster: those that the sidecars report, and those that only
+//! The problems in the status of a cluster. The sidecars report some of them, and the others only
 //! show when their reports are compared.
 
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ impl Findings<'_> {
         }
     }
 
-    /// The addresses of the members of a shard, with the last ones of those that do not answer.
+    /// The addresses of the members of a shard. A member that does not answer has its last address.
     fn addresses(&self, shard: Shard) -> BTreeSet<IpAddr> {
         let nodes = self.servers().flat_map(|server| server.table.nodes());
         let known = nodes.filter(|node| node.shard() == shard).filter_map(|node| node.ip);

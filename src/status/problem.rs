@@ -263,7 +263,7 @@ macro_rules! problems {
                 }
             }
 
-            /// The whole table: the rows of a hive, and then those that only a cluster has.
+            /// The whole table: first the rows of a hive, and then the rows of a cluster.
             pub fn entries() -> &'static [ProblemInfo] {
                 ENTRIES
             }

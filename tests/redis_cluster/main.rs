@@ -7,6 +7,7 @@
 //! | `HIVE_TEST_REDIS_SERVER` | the server, instead of Valkey 9.1 |
 //! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
 //! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
+//! | `HIVE_SHARDING_FAILURES` | after how many failed seeds a test of the model ends, instead of 3 |
 //! | `HIVE_SHARDING_SECONDS` | the length of each run with random faults on real servers |
 //! | `HIVE_SHARDING_OUTAGES` | the number of total outages with power cuts, in each test that has them |
 

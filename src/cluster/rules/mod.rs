@@ -57,7 +57,7 @@ pub struct View<'a> {
     pub contact_age: Duration,
     /// For how long the last turns have had the same [`Decision::silent_master`].
     pub silence: Duration,
-    /// The nodes that this master has served without for so long that they cannot be current.
+    /// The nodes that cannot be current, because this master has long had no contact with them.
     pub absent: &'a [NodeId],
     /// An absent node may have won a vote against this master, without any other node knowing.
     pub may_have_successor: bool,

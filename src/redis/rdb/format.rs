@@ -264,7 +264,7 @@ pub fn can_load_from(replica: &RedisInfo, master: &RedisInfo) -> bool {
 }
 
 /// Whether the format is the likely reason if full syncs from `master` to `replica` fail. Valkey
-/// 9.2 writes an older format for an older replica, but gives up at a key of its new type, and its
+/// 9.2 writes an older format for an older replica, but fails at a key of its new type, and its
 /// `INFO` does not show whether it has one.
 pub(crate) fn may_be_too_old(replica: &RedisInfo, master: &RedisInfo) -> bool {
     let format = |info: &RedisInfo| max_valkey_version(info.replication.version, info.valkey);

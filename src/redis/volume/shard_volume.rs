@@ -45,8 +45,8 @@ pub struct ShardRecord {
     pub offset: u64,
     /// The master has writes beyond its record.
     pub was_master: bool,
-    /// The IDs of the nodes that this master has served without for so long that they cannot be
-    /// current. They do not become current again while a record lists them.
+    /// The IDs of the nodes that cannot be current, because this master has long had no contact with
+    /// them. They do not become current again while a record lists them.
     #[serde(default)]
     pub absent: Vec<String>,
 }
