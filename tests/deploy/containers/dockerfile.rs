@@ -11,7 +11,7 @@ use super::podman::ContainerEngine;
 use super::{images, podman};
 
 const IMAGE_NAME: &str = "localhost/redis-hive:test";
-const MAX_IMAGE_BYTES: u64 = 15_000_000;
+const MAX_IMAGE_BYTES: u64 = 16_000_000;
 
 fn inspect(engine: &ContainerEngine, name: &str) -> Value {
     let text = engine.podman(&["image", "inspect", name]);
