@@ -141,7 +141,7 @@ impl Election {
         Election {
             facts: Facts::new(settings, clocks),
             lease: Lease::new(clocks.boot),
-            sync: SyncReplicas::new(),
+            sync: SyncReplicas::default(),
             marker_acks: MarkerAcks::default(),
             recorder: Recorder::default(),
             rescue: RescueState::default(),
@@ -436,7 +436,7 @@ impl Election {
 
     fn record_local_gone(&mut self) {
         self.facts.local.record_gone();
-        self.sync.forget_copy();
+        self.sync.record_redis_gone();
         self.facts.orders.record_redis_gone();
     }
 

@@ -23,7 +23,7 @@ use crate::facts::Facts;
 use crate::frame::Heartbeat;
 use crate::rules::pause::PAUSED_MESSAGE;
 use crate::rules::{
-    PauseState, SyncReplicas, bootstrap, compat, ranking, surviving_master, volume,
+    CountEvent, PauseState, SyncReplicas, bootstrap, compat, ranking, surviving_master, volume,
 };
 use crate::{
     AdminResult, BackupOffer, CopyState, DataCopy, DataSource, Election, FirstData, LineageId,
@@ -323,7 +323,7 @@ impl Election {
             if !is_bootstrap {
                 // The restore replaces all acknowledged writes on purpose, so this copy counts for
                 // `--sync-replicas` although it lacks them (rule 8.3).
-                self.sync.count_copy();
+                self.sync.record(CountEvent::Won);
                 // No leader would hand over to a node that has failed as master a moment ago.
                 self.facts.orders.forget_failed_promotion();
             }
@@ -415,7 +415,7 @@ impl Election {
         if self.facts.local.copy().is_some_and(|copy| restored.is_held_by(&copy)) {
             // With the lowest term, the copy is replaced by the hive's data.
             self.facts.local.replace_term(Some(Term::default()));
-            self.sync.mark_copy_lost();
+            self.sync.record(CountEvent::MemoryLost);
             self.operations.revoked = Some(restored.replid);
         }
         self.operations.record_outcome(restored.id, Outcome::Failed(String::from(reason)));

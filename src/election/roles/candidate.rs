@@ -26,8 +26,8 @@ use crate::roles::role_change::RoleChange;
 use crate::roles::startup::is_local_redis_known;
 use crate::rules::compat::RankingVersion;
 use crate::rules::{
-    CandidateRank, Objection, Succession, bootstrap, candidacy, cold_start, compat, quorum,
-    ranking, successor, surviving_master,
+    CandidateRank, CountEvent, Objection, Succession, bootstrap, candidacy, cold_start, compat,
+    quorum, ranking, successor, surviving_master,
 };
 use crate::timers::LOAD_STALL_TIMEOUT;
 use crate::{
@@ -355,7 +355,7 @@ impl Election {
         let new = Candidacy::new(request, CandidacyStep::CollectingVotes, now);
         candidate.candidacy = Some(Candidacy { voters: voters.clone(), sent_at, ..new });
         self.facts.epochs.join(epoch);
-        self.sync.set_lost_until(epoch);
+        self.sync.record(CountEvent::EpochRequested(epoch));
         let description = match surviving {
             Some(surviving) => {
                 format!("asks for votes, to lead with the living master {}", surviving.master.addr)

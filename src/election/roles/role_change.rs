@@ -11,7 +11,7 @@ use crate::journal_events::{EventKind, Phase};
 use crate::roles::candidate::CandidateState;
 use crate::roles::leader::LeaderState;
 use crate::roles::role::{Role, TransitionReason};
-use crate::rules::cold_start;
+use crate::rules::{CountEvent, cold_start};
 use crate::{
     Action, Cause, Election, Epoch, Leadership, Master, NodeId, RedisOrder, RedisRole, Route,
     RunId, Settings,
@@ -129,7 +129,9 @@ impl Election {
     /// Becomes a follower of this leadership, and routes clients to its master.
     fn follow(&mut self, leadership: Leadership) {
         let before = self.facts.role.last_leadership();
-        self.sync.reset_lost_until_for_leader(&self.facts, leadership.leader, leadership.epoch);
+        if self.facts.leadership().is_none_or(|it| it.leader != leadership.leader) {
+            self.sync.record(CountEvent::LeaderChanged(leadership.epoch));
+        }
         self.facts.epochs.join(leadership.epoch);
         self.withdraw_vote_request(None);
         let is_new = before.is_none_or(|before| {
@@ -196,7 +198,7 @@ impl Election {
         self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
         if master.addr == self.facts.settings.redis {
             self.facts.local.become_master(master.lineage);
-            self.sync.count_copy();
+            self.sync.record(CountEvent::Won);
         }
         self.event_log.end_wait();
         let state = LeaderState::new(self.heartbeats.next_seq(), election_timestamp);

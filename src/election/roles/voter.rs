@@ -13,7 +13,7 @@ use crate::frame::{
 };
 use crate::journal_events::{EventKind, Phase};
 use crate::outputs::report::copy_summaries;
-use crate::rules::{candidacy, compat, ranking, successor, surviving_master};
+use crate::rules::{CountEvent, candidacy, compat, ranking, successor, surviving_master};
 use crate::{Election, Epoch, Message, NodeId, RedisOrder, ReplicationInfo, Route, Settings, Time};
 
 /// The sender of a vote request, the request, and when it arrived.
@@ -203,7 +203,7 @@ impl Election {
         self.withdraw_vote_request(Some(candidate));
         let keeps_master = request.surviving_master.is_some();
         self.facts.epochs.join(request.epoch);
-        self.sync.set_lost_until(request.epoch);
+        self.sync.record(CountEvent::EpochRequested(request.epoch));
         let freeze = !keeps_master && !ablated!(self.facts, no_detach_before_vote);
         self.voter.vote = Some(OwnVote {
             epoch: request.epoch,

@@ -136,7 +136,7 @@ mod tests {
         let mut due_at = |ms, reach| {
             facts.advance_to(ms);
             facts.hear_member(2, |it| it.reach = reach);
-            tracker.refresh(&facts, &SyncReplicas::new());
+            tracker.refresh(&facts, &SyncReplicas::default());
             tracker.due_follower(&facts).map(|(node, _)| node)
         };
         assert_eq!([due_at(0, 2), due_at(500, 1), due_at(600, 2), due_at(1_599, 2)], [None; 4]);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     fn answer(facts: &Facts) -> Result<(), WaitKind> {
-        require_allowed(facts, &SyncReplicas::new()).map_err(|it| it.kind)
+        require_allowed(facts, &SyncReplicas::default()).map_err(|it| it.kind)
     }
 
     #[test]

@@ -104,7 +104,8 @@ mod tests {
     fn a_node_may_lead_only_with_a_quorum_after_older_leases_and_without_a_pause() {
         let (mut facts, mut pause) = (Facts::example(default_settings()), PauseState::default());
         let answer = |facts: &Facts, pause: &PauseState| {
-            may_lead(facts, &SyncReplicas::new(), &Lease::default(), pause).map_err(|it| it.kind)
+            may_lead(facts, &SyncReplicas::default(), &Lease::default(), pause)
+                .map_err(|it| it.kind)
         };
         facts.local.record_info(replication_info(1, Some(2)), facts.now());
         facts.advance_to(500);

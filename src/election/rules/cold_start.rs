@@ -260,7 +260,7 @@ mod tests {
     fn a_stored_copy_waits_for_every_member_that_no_person_has_named() {
         let mut facts = Facts::example(Settings { persistence: true, ..default_settings() });
         let answer = |facts: &Facts| {
-            require_disks(facts, &SyncReplicas::new(), |_| true).map_err(|it| it.kind)
+            require_disks(facts, &SyncReplicas::default(), |_| true).map_err(|it| it.kind)
         };
         let empty = ReplicationInfo { has_backlog: false, keys: 0, ..replication_info(1, Some(2)) };
         facts.local.record_info(empty, facts.now());

@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn a_demoted_master_is_lost_unless_a_switchover_has_demoted_it() {
         let mut facts = Facts::example(Settings { priority: 0, ..default_settings() });
-        let (sync, recorder) = (SyncReplicas::new(), Recorder::default());
+        let (sync, recorder) = (SyncReplicas::default(), Recorder::default());
         facts.join_leader(1);
         facts.local.record_info(replication_info(1, Some(2)), facts.now());
         let reach = ReachTracker::default();

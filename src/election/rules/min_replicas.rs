@@ -127,7 +127,7 @@ mod tests {
         let mut setting = MinReplicas::default();
         let mut change = |facts: &Facts| {
             setting
-                .take_change(facts, &SyncReplicas::new(), false)
+                .take_change(facts, &SyncReplicas::default(), false)
                 .map(|(_, _, replicas, _)| replicas)
         };
         facts.join_leader(1);

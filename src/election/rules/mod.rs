@@ -9,6 +9,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod candidacy;
 pub(crate) mod cold_start;
 pub(crate) mod compat;
+mod copy_count;
 mod lease;
 pub(crate) mod master_move;
 pub(crate) mod min_replicas;
@@ -26,6 +27,7 @@ mod sync_replicas;
 pub(crate) mod volume;
 
 pub(crate) use better_reach::ReachTracker;
+pub(crate) use copy_count::CountEvent;
 pub(crate) use lease::Lease;
 pub(crate) use master_move::MoveReason;
 pub(crate) use min_replicas::MinReplicas;

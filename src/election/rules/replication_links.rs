@@ -183,7 +183,7 @@ mod tests {
             facts.advance_to(ms);
             let info = ReplicationInfo { replid, ..replication_info(2, None) };
             facts.watch.record_info(info, facts.now());
-            links.track_obstacle(&facts, &SyncReplicas::new());
+            links.track_obstacle(&facts, &SyncReplicas::default());
             links.link_fault(&facts)
         };
         let other = HexId([7; 20]);

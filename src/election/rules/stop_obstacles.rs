@@ -437,7 +437,7 @@ mod tests {
 
     /// Without the broken links, which the simulator tests.
     fn obstacles_of(facts: &Facts, host: u8) -> Vec<StopObstacle> {
-        let (sync, pause) = (SyncReplicas::new(), PauseState::default());
+        let (sync, pause) = (SyncReplicas::default(), PauseState::default());
         let nodes = node_facts(facts, &sync, &pause, Time(0));
         stop_obstacles(facts, &sync, &pause, node_id(host), &nodes)
     }
@@ -475,7 +475,14 @@ mod tests {
     fn a_stopping_leader_stays_until_another_copy_is_heard_after_the_stop() {
         let mut facts = Facts::example(default_settings());
         let reasons = |facts: &Facts| {
-            stay_reasons(facts, &SyncReplicas::new(), &PauseState::default(), Time(0), false, "no")
+            stay_reasons(
+                facts,
+                &SyncReplicas::default(),
+                &PauseState::default(),
+                Time(0),
+                false,
+                "no",
+            )
         };
         facts.join_leader(1);
         facts.role.record_stop_signal();

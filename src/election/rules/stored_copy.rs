@@ -192,7 +192,7 @@ mod tests {
     fn a_stored_copy_of_another_data_set_must_not_replace_running_data() {
         let mut facts = Facts::example(default_settings());
         let lineage = Some(facts.join_leader(1).master.lineage);
-        let erases = |copy| would_erase_writes(&facts, &SyncReplicas::new(), &copy);
+        let erases = |copy| would_erase_writes(&facts, &SyncReplicas::default(), &copy);
         let own = DataCopy { stored: Some(StoredRank::default()), lineage, ..copy(2, Some(1)) };
         let info = ReplicationInfo { replid: HexId([7; 20]), ..own.info };
         assert!(!erases(own));

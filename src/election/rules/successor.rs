@@ -255,7 +255,7 @@ mod tests {
         facts.join_leader(1);
         let mut refused = |change: fn(&mut Heartbeat), reason| {
             facts.hear_member(2, change);
-            let sync = SyncReplicas::new();
+            let sync = SyncReplicas::default();
             let ways = [Election, SameMaster, StepDown, Restore, Switchover].into_iter();
             ways.filter(|it| objection(&facts, &sync, node_id(2), *it) == Some(reason))
                 .collect::<Vec<_>>()
@@ -285,7 +285,7 @@ mod tests {
         facts.join_leader(1);
         let mut choice = |change: fn(&mut Heartbeat)| {
             facts.hear_member(2, change);
-            choose(&facts, &SyncReplicas::new(), None, false).ok()
+            choose(&facts, &SyncReplicas::default(), None, false).ok()
         };
         assert_eq!(choice(|_| {}), Some(node_id(2)));
         assert_eq!(choice(|it| it.stopping = true), None);

@@ -126,12 +126,12 @@ mod tests {
             let info = ReplicationInfo { replid, ..copy(2, None).info };
             let other = DataCopy { info, offset, lineage: Some(master.lineage), ..copy(2, None) };
             facts.hear_member(2, |it| it.copy = Some(other));
-            find(&facts, &SyncReplicas::new()).map(|it| it.master)
+            find(&facts, &SyncReplicas::default()).map(|it| it.master)
         };
         assert_eq!(survivor_beside(HexId([7; 20]), 999), Some(master));
         assert_eq!(survivor_beside(HexId([7; 20]), 1_001), None);
         assert_eq!(survivor_beside(master.replid, 1_001), Some(master), "it was only read later");
         facts.local.depose();
-        assert!(find(&facts, &SyncReplicas::new()).is_none());
+        assert!(find(&facts, &SyncReplicas::default()).is_none());
     }
 }

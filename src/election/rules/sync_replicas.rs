@@ -26,6 +26,7 @@ use core::cmp::Ordering;
 
 use crate::facts::Facts;
 use crate::frame::{Heartbeat, MarkerAck};
+use crate::rules::copy_count::{CountEvent, OwnCount};
 use crate::rules::{Lease, quorum, ranking, recorded_count};
 use crate::timers::ACTIVATION_TIMEOUT;
 use crate::{
@@ -45,7 +46,7 @@ pub(crate) struct SyncReplicas {
     activates_at: Option<Time>,
     /// The Redis process whose stored metadata has been used to decide whether its copy counts.
     recovered_run: Option<RunId>,
-    copy: CopyCount,
+    copy: OwnCount,
     tolerated_losses: u32,
     required_copies: u32,
     /// A leader has set `required_copies` and `tolerated_losses` since this sidecar started, so the
@@ -220,10 +221,11 @@ impl SyncReplicas {
             let copy = facts.local.copy().or(facts.local.actual_copy());
             let is_empty = copy.is_some_and(|it| !it.has_data() && !is_receiving(it));
             if is_empty || (facts.local.is_stored() && !recorded_count::is_proved(facts)) {
-                self.mark_copy_lost();
+                self.copy.apply(CountEvent::MemoryLost);
             } else if self.copy.counts() && recorded_count::is_overruled(facts) {
+                self.copy.apply(CountEvent::MemoryLost);
                 // The vote request may have arrived before the names.
-                self.copy = CopyCount::LostUntil(facts.epochs.joined());
+                self.copy.apply(CountEvent::EpochRequested(facts.epochs.joined()));
             }
         }
     }
@@ -283,7 +285,7 @@ impl SyncReplicas {
         let is_kept = has_counted && facts.continued_copy().is_some();
         let counts = copy_state(&info) == CopyState::Complete && (is_kept || is_recorded);
         self.recovered_run = Some(info.run_id);
-        self.copy = if counts { CopyCount::Counts } else { CopyCount::Lost };
+        self.copy.apply(CountEvent::Restarted { has_memory: counts });
         let (configured, recorded) =
             (facts.settings.sync_replicas, facts.volume.recorded_tolerated_losses());
         let recorded = if ablated!(facts, sync_raises_at_once) { configured } else { recorded };
@@ -351,7 +353,7 @@ impl SyncReplicas {
         // waited for it.
         let sync = facts.local_metadata().and_then(|metadata| metadata.sync);
         if retiring && sync.is_some_and(|sync| sync.lost) {
-            self.mark_copy_lost();
+            self.copy.apply(CountEvent::MemoryLost);
         }
         // While a Redis hangs or loads, its metadata may still show that the copy counts. With
         // `--sync-mode preferred` the master must not continue alone until then.
@@ -359,40 +361,24 @@ impl SyncReplicas {
             !self.copy.counts() && (self.recovered_run.is_some() || facts.local.is_gone());
         let Some(leadership) = facts.leadership().filter(|_| is_lost) else { return };
         // A retired copy stays lost, so writes must not wait for it in a new epoch either.
-        if self.copy == CopyCount::Lost || (retiring && !self.copy.is_lost_in(leadership.epoch)) {
+        let count = self.copy.get();
+        if count == CopyCount::Lost || (retiring && !count.is_lost_in(leadership.epoch)) {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows
             // of the loss, so wait until the leader hears this run of the sidecar.
-            if leadership.leader != facts.settings.me && !facts.is_reachable(leadership.leader) {
-                return;
+            if leadership.leader == facts.settings.me || facts.is_reachable(leadership.leader) {
+                let next = facts.epochs.highest().max(leadership.epoch).next();
+                let epoch =
+                    if ablated!(facts, sync_counts_at_once) { leadership.epoch } else { next };
+                self.copy.apply(CountEvent::EpochRequested(epoch));
             }
-            self.set_lost_until(facts.epochs.highest().max(leadership.epoch).next());
-            if !ablated!(facts, sync_counts_at_once) {
-                return;
-            }
+            return;
         }
         let Some(copy) = facts.local.complete_copy() else { return };
         let info = copy.info;
         let is_master = info.run_id == leadership.master.run_id && info.role == RedisRole::Master;
-        let too_early =
-            self.copy.is_lost_in(leadership.epoch) && !ablated!(facts, sync_counts_at_once);
         let has_term = is_master || copy.has_term_epoch(leadership.epoch);
-        if !too_early && has_term && facts.epochs.highest() == leadership.epoch && !retiring {
-            self.count_copy();
-        }
-    }
-
-    /// Called when this node starts to follow `leader`. If the leader is new, a lost local copy
-    /// counts again only in a later epoch than `epoch`. The exception is an epoch in which this
-    /// node voted, because that election knew of the loss.
-    pub(crate) fn reset_lost_until_for_leader(
-        &mut self,
-        facts: &Facts,
-        leader: NodeId,
-        epoch: Epoch,
-    ) {
-        let same = facts.leadership().is_some_and(|leadership| leadership.leader == leader);
-        if !self.copy.counts() && self.copy != CopyCount::LostUntil(epoch) && !same {
-            self.copy = CopyCount::Lost;
+        if has_term && facts.epochs.highest() == leadership.epoch && !retiring {
+            self.copy.apply(CountEvent::InSync(leadership.epoch));
         }
     }
 
@@ -697,11 +683,12 @@ impl SyncReplicas {
             .max(facts.volume.recorded_tolerated_losses());
         let in_redis = facts.local_metadata().map_or(Epoch(0), |stored| stored.epoch);
         // Until the record is withdrawn, the copy is neither lost nor part of any epoch.
-        let (copy, stored_epoch) =
-            match !self.copy.counts() && recorded_count::may_be_on_disk(facts) {
-                true => (CopyCount::Counts, Epoch(0)),
-                false => (self.copy, in_redis.min(facts.counts_until().unwrap_or(Epoch::MAX))),
-            };
+        let (copy, stored_epoch) = match !self.copy.counts()
+            && recorded_count::may_be_on_disk(facts)
+        {
+            true => (CopyCount::Counts, Epoch(0)),
+            false => (self.copy.get(), in_redis.min(facts.counts_until().unwrap_or(Epoch::MAX))),
+        };
         SyncState {
             replicas: facts.settings.sync_replicas,
             tolerated_losses: self.tolerated_losses.max(stored),
@@ -873,30 +860,16 @@ fn heard_data_members(facts: &Facts) -> Vec<(NodeId, &Heartbeat)> {
 }
 
 impl SyncReplicas {
-    /// The local copy counts as lost until its stored metadata proves otherwise.
-    pub(crate) fn new() -> SyncReplicas {
-        SyncReplicas { copy: CopyCount::Lost, ..SyncReplicas::default() }
+    /// Passes on an event that the roles or the operations have seen.
+    pub(crate) fn record(&mut self, event: CountEvent) {
+        self.copy.apply(event);
     }
 
-    /// Marks the local copy as lost. If it is already lost, the epoch in which it counts again is
-    /// not changed.
-    pub(crate) fn mark_copy_lost(&mut self) {
-        if self.copy.counts() {
-            self.copy = CopyCount::Lost;
-        }
-    }
-
-    /// Sets the epoch in which the local copy counts again, if it is lost.
-    pub(crate) fn set_lost_until(&mut self, epoch: Epoch) {
-        if !self.copy.counts() {
-            self.copy = CopyCount::LostUntil(epoch);
-        }
-    }
-
-    /// Marks the copy as lost because Redis is gone. If the same process answers again, its stored
-    /// metadata decides anew.
-    pub(crate) fn forget_copy(&mut self) {
-        (self.recovered_run, self.copy) = (None, CopyCount::Lost);
+    /// Notes that Redis is gone. If the same process answers again, its stored metadata decides anew
+    /// whether the copy counts.
+    pub(crate) fn record_redis_gone(&mut self) {
+        self.recovered_run = None;
+        self.copy.apply(CountEvent::Restarted { has_memory: false });
     }
 
     /// Sets the required copies and the tolerated losses, bounded by `configured`
@@ -963,11 +936,6 @@ impl SyncReplicas {
     /// Whether the local copy has every write that this node has acknowledged.
     pub(crate) fn copy_counts(&self) -> bool {
         self.copy.counts()
-    }
-
-    /// Lets the local copy count, because the data of the hive continues from it.
-    pub(crate) fn count_copy(&mut self) {
-        self.copy = CopyCount::Counts;
     }
 
     pub(crate) fn tolerated_losses(&self) -> u32 {
@@ -1042,26 +1010,8 @@ mod tests {
     use crate::{HexId, Incarnation, Settings, StoredMetadata};
 
     #[test]
-    fn only_a_lost_copy_has_an_epoch_in_which_it_counts_again() {
-        let mut sync = SyncReplicas::new();
-        sync.set_lost_until(Epoch(4));
-        assert_eq!(sync.copy, CopyCount::LostUntil(Epoch(4)));
-        sync.mark_copy_lost();
-        assert_eq!(
-            sync.copy,
-            CopyCount::LostUntil(Epoch(4)),
-            "the epoch of a copy that is already lost stays"
-        );
-        sync.count_copy();
-        sync.set_lost_until(Epoch(5));
-        assert_eq!(sync.copy, CopyCount::Counts, "a copy that counts is not affected");
-        sync.mark_copy_lost();
-        assert_eq!(sync.copy, CopyCount::Lost);
-    }
-
-    #[test]
     fn a_member_counts_as_stopped_until_it_reports_after_a_restart() {
-        let mut sync = SyncReplicas::new();
+        let mut sync = SyncReplicas::default();
         let name = || String::from("redis-1");
         sync.record_member(name(), CopyCount::LostUntil(Epoch(5)), true);
         assert!(sync.is_copy_lost("redis-1", Epoch(4)) && !sync.is_copy_lost("redis-1", Epoch(5)));
@@ -1075,7 +1025,7 @@ mod tests {
 
     #[test]
     fn a_raise_of_k_waits_for_a_position_read_after_it_began() {
-        let mut sync = SyncReplicas::new();
+        let mut sync = SyncReplicas::default();
         let (raise, at) = ((2, Epoch(1)), (MASTER.replid, 100));
         assert_eq!(sync.track_raise(raise, at, Some(Time(5)), Time(5)), None);
         assert_eq!(sync.track_raise(raise, at, Some(Time(6)), Time(7)), Some(at));
@@ -1136,6 +1086,7 @@ mod tests {
         let term = Term { data_version: 0, epoch };
         facts.local.raise_term(Some(term));
         let (mut sync, lease) = (SyncReplicas::default(), Lease::default());
+        sync.record(CountEvent::Won);
         assert_eq!(sync.acknowledge(&facts, &lease, &marker, master.replid), None);
         let stored = sync
             .state_to_store(&facts, false, false)
@@ -1146,7 +1097,7 @@ mod tests {
         facts.record_metadata(HexId([1; 20]), Some(metadata), true);
         assert!(sync.acknowledge(&facts, &lease, &marker, master.replid).is_some());
         assert_eq!(sync.acknowledge(&facts, &lease, &marker, HexId([5; 20])), None);
-        sync.mark_copy_lost();
+        sync.record(CountEvent::MemoryLost);
         assert_eq!(sync.acknowledge(&facts, &lease, &marker, master.replid), None);
     }
 }

@@ -356,7 +356,7 @@ mod tests {
         let mut facts = Facts::example(Settings { persistence: true, ..default_settings() });
         let epoch = facts.join_leader(2).epoch;
         let own = position_of(&facts.local.copy().expect("Redis has answered"), epoch);
-        let (sync, pause) = (SyncReplicas::new(), PauseState::default());
+        let (sync, pause) = (SyncReplicas::default(), PauseState::default());
         let cases = [(1, None, None), (2, Some(1_001), None), (3, Some(900), Some(900))];
         for (seq, announced, recorded) in cases {
             let announced = own.zip(announced).map(|(own, offset)| Position { offset, ..own });
