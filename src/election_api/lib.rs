@@ -495,7 +495,7 @@ impl Marker {
 }
 
 /// What a node stores in its Redis, so that it still knows it after a restart of the sidecar.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StoredMetadata {
     /// The newest epoch that the node knew.
     pub epoch: Epoch,
@@ -507,6 +507,8 @@ pub struct StoredMetadata {
     pub sync: Option<StoredSyncState>,
     /// The counter of the copy's [`SiteTakeover`](frame::SiteTakeover).
     pub site_takeovers: u64,
+    /// Redis has the data of a restore or an import that did not succeed.
+    pub is_abandoned: bool,
 }
 
 impl StoredMetadata {

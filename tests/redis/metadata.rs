@@ -12,8 +12,14 @@ use hive_test_support::wait;
 use crate::harness::{Driver, system_redis};
 use crate::settings::has_warning;
 
-const ONLY_EPOCH: StoredMetadata =
-    StoredMetadata { site_takeovers: 0, epoch: Epoch(7), copy: None, next_copy: None, sync: None };
+const ONLY_EPOCH: StoredMetadata = StoredMetadata {
+    site_takeovers: 0,
+    epoch: Epoch(7),
+    copy: None,
+    next_copy: None,
+    sync: None,
+    is_abandoned: false,
+};
 
 async fn next_metadata(driver: &mut Driver) -> (RunId, Option<StoredMetadata>) {
     let read = driver.expect("the metadata of the local Redis", |input| match input {

@@ -54,6 +54,8 @@ pub(crate) struct LocalRedis {
     admission: Admission,
     /// Redis is empty, although its volume has a record with writes (rule 9.11).
     has_flushed: bool,
+    /// Set while Redis has the data of a restore or an import that did not succeed: its number of keys.
+    abandoned_keys: Option<u64>,
     /// With `--persistence`: what is known of the writes to the data set of this lineage.
     writes: Option<(LineageId, WriteLevel)>,
     /// The master's term, and an offset that the master had in that term. The local copy gets this
@@ -320,8 +322,24 @@ impl Facts {
     /// Whether the local Redis has keys of a restore or an import that ended early. The copy counts
     /// as empty, but a promotion would serve these keys.
     pub(crate) fn has_abandoned_load(&self) -> bool {
-        let has_keys = |info: ReplicationInfo| info.is_loading_from_sidecar() && info.keys > 0;
-        !self.is_restoring() && self.local.info().is_some_and(has_keys)
+        self.local.abandoned_keys > Some(0)
+    }
+
+    /// Whether Redis, which has just reported `info`, still has abandoned data. Once it no longer
+    /// replicates from its sidecar, that data looks like a copy, so the metadata has to remember it.
+    pub(super) fn is_still_abandoned(&self, info: &ReplicationInfo) -> bool {
+        let stored = self.metadata.get(info.run_id).flatten();
+        let was_abandoned = match self.local.info() {
+            Some(_) => self.local.is_abandoned(),
+            None => stored.is_some_and(|it| it.is_abandoned),
+        };
+        let announced = self.role.last_master().map(|master| master.replid);
+        let mut streams =
+            announced.into_iter().chain(stored.and_then(|it| Some(it.next_copy?.replid)));
+        let is_replaced = (info.is_attached() && (info.link_up || info.loading))
+            || streams.any(|id| !id.is_none() && [info.replid, info.replid2].contains(&id))
+            || (info.role == RedisRole::Master && info.keys == 0);
+        was_abandoned && !is_replaced
     }
 
     /// Whether the local Redis loads a restore or an import.
@@ -331,6 +349,11 @@ impl Facts {
 
     pub(crate) fn record_restoring(&mut self, restoring: bool) {
         self.restoring = restoring;
+        if restoring {
+            self.local.abandoned_keys = None;
+        } else if self.local.info().is_some_and(|info| info.is_loading_from_sidecar()) {
+            self.local.abandon();
+        }
     }
 }
 
@@ -387,8 +410,8 @@ impl LocalRedis {
             self.lineage = self.sync_origin.map(|origin| origin.lineage);
         }
         self.adopt_origin(info.upstream);
-        // After an aborted import or restore, Redis keeps that data until the master's has arrived.
-        // With the lowest term of the hive's lineage, it ranks below every real copy (rule 2.11).
+        // An import or a restore may end before Redis has flushed for it. That copy was reported as
+        // empty meanwhile, so it gets the lowest term of the hive's lineage (rule 2.11).
         let was_loading =
             |it: ReplicationInfo| it.is_loading_from_sidecar() && it.replid == info.replid;
         if before.is_some_and(was_loading) && info.is_attached() {
@@ -402,6 +425,24 @@ impl LocalRedis {
         }
         (self.responsive, self.silent_since, self.gone) = (true, None, false);
         self.adopt_term_if_caught_up();
+    }
+
+    /// Records an `INFO` reply of a Redis that has abandoned data, or that no longer has.
+    pub(super) fn record_info_of(&mut self, info: ReplicationInfo, is_abandoned: bool, now: Time) {
+        self.record_info(if is_abandoned { without_data(info) } else { info }, now);
+        self.abandoned_keys = is_abandoned.then_some(info.keys);
+    }
+
+    /// Lets the data in Redis count as empty until a full sync has replaced it. No election may serve a
+    /// restore or an import that did not succeed, even if all other copies are lost (rule 2.11).
+    pub(crate) fn abandon(&mut self) {
+        if let Some((info, _)) = self.info.as_mut().filter(|_| self.abandoned_keys.is_none()) {
+            (self.abandoned_keys, *info) = (Some(info.keys), without_data(*info));
+        }
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.abandoned_keys.is_some()
     }
 
     /// Forgets the position of a stored copy, because Redis has been promoted or has loaded other
@@ -767,6 +808,10 @@ impl LocalRedis {
     }
 }
 
+fn without_data(info: ReplicationInfo) -> ReplicationInfo {
+    ReplicationInfo { has_backlog: false, keys: 0, ..info }
+}
+
 /// Whether a replica continued its stream when the link came up. It then receives data at once,
 /// whereas after a full sync it may wait for a second.
 fn is_partial_resync(before: &ReplicationInfo, after: &ReplicationInfo) -> bool {
@@ -891,6 +936,7 @@ mod tests {
             next_copy: None,
             sync: None,
             site_takeovers: 0,
+            is_abandoned: false,
         };
         let mut cache = MetadataCache::default();
         assert!(

@@ -81,7 +81,7 @@ impl Facts {
         } else {
             self.local.end_stored_copy();
         }
-        self.local.record_info(info, now);
+        self.local.record_info_of(info, self.is_still_abandoned(&info), now);
         if let Some((position, was_master)) = stored {
             let rank = StoredRank { epoch: position.epoch, was_master };
             let rank = if ablated!(self, volume_no_ties) { StoredRank::default() } else { rank };

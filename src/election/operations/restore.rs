@@ -61,8 +61,6 @@ pub(crate) struct Operations {
     /// The data that the local Redis has restored, until it is the master.
     restored: Option<RestoredCopy>,
     outcomes: Vec<(OperationId, Outcome)>,
-    /// The replication id of a restored copy that must not become the master any more.
-    revoked: Option<ReplId>,
     backup_offer: BackupOffer,
     /// The offers that the driver has reported since the hive last had data.
     reported_offers: BTreeMap<NodeId, BackupOffer>,
@@ -282,13 +280,6 @@ impl Election {
         self.refresh_pending_restore();
         self.facts.record_restoring(self.operations.pending.is_some());
         self.refresh_restored_copy();
-        // The leader may have begun to hand over before it learned that the copy was revoked.
-        // That holds until a full sync has replaced the copy.
-        let replid = self.facts.local.info().map(|it| it.replid);
-        self.operations.revoked = self.operations.revoked.filter(|it| Some(*it) == replid);
-        if self.operations.revoked.is_some() {
-            self.inbox.transfers.clear();
-        }
     }
 
     /// Once Redis has loaded the data, stores the data's new term. Once Redis has been detached
@@ -376,11 +367,12 @@ impl Election {
         let is_late = now.since(restored.served_at) >= TAKEOVER_TIMEOUT;
         // A file must become the master at once or never, because it would replace whatever clients
         // write meanwhile. While clients are held, the leader is already handing over to this node.
+        let is_promoting = matches!(self.facts.orders.pending(), Some(RedisOrder::Promote { .. }));
         let revocation = restored
             .cancelled
             .or(self.pause.is_on().then_some(PAUSED_MESSAGE))
             .or(is_late.then_some("the Redis with the file did not become the master in time"))
-            .filter(|_| restored.is_revocable() && !self.hold.is_active());
+            .filter(|_| restored.is_revocable() && !self.hold.is_active() && !is_promoting);
         let outcome = match serving
             .map(|master| (master, count_holders(&self.facts, &self.sync, &self.pause, &master)))
         {
@@ -413,10 +405,8 @@ impl Election {
     fn revoke_restored_copy(&mut self, reason: &str) {
         let Some(restored) = self.operations.restored.take() else { return };
         if self.facts.local.copy().is_some_and(|copy| restored.is_held_by(&copy)) {
-            // With the lowest term, the copy is replaced by the hive's data.
-            self.facts.local.replace_term(Some(Term::default()));
+            self.facts.local.abandon();
             self.sync.record(CountEvent::MemoryLost);
-            self.operations.revoked = Some(restored.replid);
         }
         self.operations.record_outcome(restored.id, Outcome::Failed(String::from(reason)));
     }

@@ -15,8 +15,7 @@ impl Election {
             return;
         }
         let (epoch, site_takeovers) = (self.facts.epochs.highest(), self.pause.takeover().counter);
-        let bare =
-            StoredMetadata { epoch, copy: None, next_copy: None, sync: None, site_takeovers };
+        let bare = StoredMetadata { epoch, site_takeovers, ..StoredMetadata::default() };
         let facts = &self.facts;
         if let Some(info) = facts.local.responsive_info().filter(|info| !info.loading)
             // Never overwrite metadata that has not been read yet.
@@ -31,10 +30,11 @@ impl Election {
             let promoted = facts.volume.promotion().filter(|_| info.is_detached());
             let sync = self.sync.state_to_store(facts, self.shutdown.is_leaving(), is_unadopted);
             let next_copy = facts.incoming_copy().or(promoted);
+            let is_abandoned = facts.local.is_abandoned();
             self.send_metadata(
                 Target::Local,
                 info.run_id,
-                StoredMetadata { copy, next_copy, sync, ..bare },
+                StoredMetadata { copy, next_copy, sync, is_abandoned, ..bare },
             );
         }
         if let Some(master) = self.facts.master().filter(|_| self.facts.is_acting_leader())

@@ -130,8 +130,9 @@ impl Election {
         if !is_transfer_valid(&self.facts, &self.sync, from, &transfer) {
             return None;
         }
-        // A Redis that loads a restore or an import may have lost its copy since the leader read it.
-        let own = self.facts.local.info().filter(|_| !self.facts.is_restoring());
+        // Since the leader read this Redis, it may have begun or abandoned a restore or an import.
+        let has_other_data = self.facts.is_restoring() || self.facts.local.is_abandoned();
+        let own = self.facts.local.info().filter(|_| !has_other_data);
         let is_local = transfer.master.addr == self.facts.settings.redis;
         let own = own.filter(|own| is_local && own.run_id == transfer.master.run_id);
         let own = own.filter(|_| !self.facts.role.is_stopping())?;

@@ -14,8 +14,8 @@ use crate::facts::Facts;
 use crate::frame::Heartbeat;
 use crate::rules::{SyncReplicas, cold_start};
 use crate::{
-    CopyState, DialResult, MAX_ADDRESSES, Member, NodeId, RedisState, WaitKind, WaitReason,
-    copy_state,
+    CopyState, DialResult, MAX_ADDRESSES, Member, NodeId, RedisState, ReplicationInfo, WaitKind,
+    WaitReason, copy_state,
 };
 
 /// Whether a listed address may hold data, which an empty first master would destroy.
@@ -132,9 +132,15 @@ pub(crate) fn require_no_peer_data(facts: &Facts) -> Result<(), WaitReason> {
 fn require_no_redis_data(facts: &Facts) -> Result<(), WaitReason> {
     let listed: Vec<_> =
         facts.addresses.listed().map(|(addr, _)| facts.redis_addr_of(addr)).collect();
+    // Only its own node knows that a detached Redis has the data of an abandoned restore or import.
+    let is_abandoned = |info: &ReplicationInfo| {
+        let mut empty = facts.all_copies().filter(|it| !it.has_data()).map(|it| it.info);
+        info.is_detached() && empty.any(|it| (it.run_id, it.replid) == (info.run_id, info.replid))
+    };
     for addr in facts.probe_targets() {
         if let Some(RedisState::Up(info)) = facts.probed_state(addr)
             && copy_state(&info) != CopyState::Empty
+            && !is_abandoned(&info)
             && (listed.contains(&addr) || facts.belongs_to_hive(addr, &info))
         {
             return Err(WaitKind::Node.with_text(format!(

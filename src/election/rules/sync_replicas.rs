@@ -1092,8 +1092,7 @@ mod tests {
             .state_to_store(&facts, false, false)
             .map(|it| StoredSyncState { last_write: term, ..it });
         let copy = facts.local.copy_to_store();
-        let metadata =
-            StoredMetadata { epoch, copy, next_copy: None, sync: stored, site_takeovers: 0 };
+        let metadata = StoredMetadata { epoch, copy, sync: stored, ..StoredMetadata::default() };
         facts.record_metadata(HexId([1; 20]), Some(metadata), true);
         assert!(sync.acknowledge(&facts, &lease, &marker, master.replid).is_some());
         assert_eq!(sync.acknowledge(&facts, &lease, &marker, HexId([5; 20])), None);

@@ -170,6 +170,10 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
             let _ = write!(text, ".w-{}-{}", last_write.data_version, last_write.epoch);
         }
     }
+    // Abandoned data has no `copy`, so there is room for this.
+    if metadata.is_abandoned {
+        text += ".void-1";
+    }
     let site_takeovers = format!(".over-{}", metadata.site_takeovers);
     if metadata.site_takeovers > 0 && text.len() + site_takeovers.len() <= MAX_METADATA_LEN {
         text += &site_takeovers;
@@ -234,7 +238,9 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
         (copy("copy", lineage), copy("next", find("onto").and_then(decode_base32_id).or(lineage)));
     let site_takeovers = find("over").and_then(|text| text.parse().ok()).unwrap_or(0);
     let epoch = epoch(find("epoch")?)?;
-    let metadata = StoredMetadata { epoch, copy, next_copy: next, sync: sync(), site_takeovers };
+    let (sync, is_abandoned) = (sync(), find("void").is_some());
+    let metadata =
+        StoredMetadata { epoch, copy, next_copy: next, sync, site_takeovers, is_abandoned };
     same_run.then_some(metadata)
 }
 
@@ -278,6 +284,7 @@ mod tests {
         let full = StoredMetadata {
             epoch: Epoch(7),
             site_takeovers: 1,
+            is_abandoned: false,
             copy: copy(2, Term::from_number(6), lineage_a),
             next_copy: copy(3, restored, lineage_a),
             sync: Some(StoredSyncState {
@@ -302,6 +309,7 @@ mod tests {
                 ..full
             },
             StoredMetadata { copy: None, next_copy: None, sync: None, ..full },
+            StoredMetadata { copy: None, is_abandoned: true, ..full },
             StoredMetadata {
                 sync: Some(StoredSyncState {
                     lost: false,
@@ -372,7 +380,14 @@ mod tests {
             let copy = copy(255, term, Some(id(255)));
             let text = encode_metadata(
                 id(255),
-                &StoredMetadata { epoch, copy, next_copy: copy, sync, site_takeovers: 0 },
+                &StoredMetadata {
+                    epoch,
+                    copy,
+                    next_copy: copy,
+                    sync,
+                    site_takeovers: 0,
+                    is_abandoned: false,
+                },
             );
             assert!(text.len() <= MAX_METADATA_LEN, "{}", text.len());
             assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)), "{text}");

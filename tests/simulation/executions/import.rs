@@ -275,6 +275,30 @@ fn an_import_that_ends_early_is_not_served_although_all_other_nodes_are_empty() 
     }
 }
 
+/// Redis has left the import and follows the master, so its data looks like a copy. Then all real
+/// copies are lost before the full sync has replaced that data.
+#[test]
+fn an_aborted_import_is_not_served_if_the_master_dies_before_it_is_replaced() {
+    for configure in [default_config, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            let import = prepare_cutover(w);
+            w.config.transfer_time = (2 * SEC, 2 * SEC);
+            import.cancel();
+            w.expect(2 * SEC, "B follows the master", |w| !w.hosts[B].redis.follows_loader());
+            w.run_up_to(500 * MS);
+            [A, C].into_iter().for_each(|host| w.crash_node(host));
+            if w.config.seed.is_multiple_of(2) {
+                w.crash_sidecar(B);
+                w.start_sidecar(B);
+            }
+            w.assert_always(3 * SEC, "the import is not served", |w| !w.is_master(B));
+            [A, C].into_iter().for_each(|host| w.start_node(host));
+            w.expect(30 * SEC, "an empty node leads", |w| w.is_master(A) || w.is_master(C));
+            w.expect(10 * SEC, "the import is replaced", World::copies_equal);
+        });
+    }
+}
+
 /// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]

@@ -212,6 +212,21 @@ fn a_node_that_misses_the_handover_does_not_keep_the_old_master() {
     });
 }
 
+/// The person was told that nothing was restored. That stays true if all other copies are lost.
+#[test]
+fn a_restore_that_has_failed_is_not_served_although_all_other_nodes_are_empty() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        let restore = restore_on_isolated_replica(w);
+        restore.cancel();
+        assert!(w.expect_result(&restore).is_err());
+        [A, C].into_iter().for_each(|host| w.crash_node(host));
+        [A, C].into_iter().for_each(|host| w.start_node(host));
+        w.heal_network();
+        w.expect(30 * SEC, "the nodes agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        assert_eq!(w.data(B).keys(), 0);
+    });
+}
+
 /// A Redis without a sidecar copies the first restore from its master, but misses the second. Its
 /// offset is the largest. Its metadata describes an earlier copy, or none if a sidecar ran briefly.
 #[test]
