@@ -163,7 +163,7 @@ fn is_awaiting_replica(facts: &Facts) -> bool {
 /// Why the master counts as lost; `None` if it does not (rule 4.8). If somebody else has
 /// demoted it, the leader steps down and does not promote it again.
 fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
-    let Master { addr, run_id, .. } = facts.role.own_leadership()?.master;
+    let Master { addr, run_id, replid, .. } = facts.role.own_leadership()?.master;
     let is_overdue = |since| facts.elapsed(since) >= facts.settings.redis_timeout;
     // A running switchover demotes the master too, which does not count. A master whose data another
     // hive has taken over always counts.
@@ -181,6 +181,12 @@ fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
             Some(info) if is_demoted(info) => "another program demoted the master's Redis",
             _ => return None,
         }));
+    }
+    // The master's own node sees a demotion even if this leader cannot reach that Redis. A report from
+    // before its last promotion has an earlier replication id.
+    let mut reported = facts.copies().map(|copy| copy.info).filter(|it| it.run_id == run_id);
+    if reported.any(|it| is_demoted(it) && [it.replid, it.replid2].contains(&replid)) {
+        return Some(format!("the master {addr} was demoted"));
     }
     // The permanent connection may still lead to the previous master, whose state says nothing
     // about this one.

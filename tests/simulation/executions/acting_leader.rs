@@ -4,8 +4,8 @@
 use std::net::Ipv4Addr;
 
 use hive_election::{RedisAddr, RedisOrder};
-use hive_simulation::network::{DnsMode, Ports};
-use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::network::{DnsMode, PathState, Ports};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::quorum_of_two;
@@ -254,5 +254,24 @@ fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() 
         w.stop_node(A);
         w.expect(3 * SEC, "the master has moved", |w| w.is_master(B));
         assert!(w.hosts[A].redis.alive, "a failover may lose writes, unlike a switchover");
+    });
+}
+
+/// The acting leader cannot reach its master, so only the master's own node sees the demotion.
+/// Clients would get `READONLY` until `--redis-timeout` is over.
+#[test]
+fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_sidecar(A);
+        w.expect(3 * SEC, "another node leads", |w| w.leads(B) || w.leads(C));
+        let leader = if w.leads(B) { B } else { C };
+        w.run_for(300 * MS);
+        w.block_redis_port(leader, A, PathState::Dropped);
+        w.send_external_order(A, RedisOrder::Detach);
+        w.start_sidecar(A);
+        w.expect(2 * SEC, "a master serves", |w| {
+            (A..=C).any(|master| w.is_master(master) && w.routes_to(A, master))
+        });
     });
 }
