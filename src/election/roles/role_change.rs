@@ -145,7 +145,16 @@ impl Election {
         if before.is_some_and(|it| it.leader != leadership.leader || it.epoch != leadership.epoch) {
             self.close_route_if_stream_changed(&leadership.master);
         }
+        // The pause that this node has ordered at the end of its lease may still be on its way, and
+        // would stop the writes under the new leader. `reconcile` ends a pause of the local Redis.
+        let has_paused = |it: Leadership| {
+            it.leader == self.facts.settings.me && it.master.run_id == leadership.master.run_id
+        };
+        let must_resume = before.is_some_and(has_paused) && self.lease.is_expired(&self.facts);
         self.transition(Role::Following, Some(leadership), TransitionReason::LeaderHeard);
+        if must_resume && !self.facts.has_local_master() {
+            self.order_master(RedisOrder::ResumeWrites);
+        }
         self.event_log.end_wait();
         self.open_route(leadership);
     }

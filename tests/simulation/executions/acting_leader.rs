@@ -275,3 +275,27 @@ fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
         });
     });
 }
+
+/// When its lease ends, an acting leader pauses the writes of its master. Behind a partition that order
+/// only arrives when the paths open, and then another node leads with this master.
+#[test]
+fn the_pause_of_a_former_acting_leader_does_not_outlast_the_partition() {
+    let five_nodes = |config: &mut SimConfig| config.quorum = 3;
+    run_scenario(5, five_nodes, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        w.isolate(A, Ports::Peer);
+        w.expect(4 * SEC, "another node leads", |w| (B..=E).any(|host| w.leads(host)));
+        let former = (B..=E).find(|host| w.leads(*host)).expect("a node leads");
+        w.run_for(300 * MS);
+        // Orders take a while, as on a link that has to resend them.
+        w.hosts[former].order_delay = 900 * MS;
+        w.isolate(former, Ports::Both);
+        w.expect(2 * SEC, "its lease ends", |w| !w.leads(former));
+        w.expect(2 * SEC, "the others elect", |w| (B..=E).any(|host| w.leads(host)));
+        w.hosts[former].order_delay = 0;
+        w.heal_network();
+        w.run_for(SEC);
+        assert!(w.await_write(former, 300 * MS), "writes are paused");
+    });
+}
