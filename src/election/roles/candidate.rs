@@ -424,6 +424,10 @@ impl Election {
         if candidacy.may_have_fenced() {
             self.actions.push(Action::LiftFence);
         }
+        // A busy Redis would otherwise be promoted later, when another one may be the master.
+        if candidacy.is_promoting() {
+            self.send_local_order(RedisOrder::Detach);
+        }
         let withdrawal = VoteRequestWithdrawal { epoch: candidacy.epoch(), better_candidate };
         for node in candidacy.voters {
             self.send(node, Message::VoteRequestWithdrawal(withdrawal));

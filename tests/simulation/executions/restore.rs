@@ -1,7 +1,7 @@
 //! A file replaces the data of the hive. Either all nodes take its data and no election brings the
 //! old data back, or the restore fails and changes nothing (ELECTION 2.11, 2.13).
 
-use hive_election::{AdminRequest, WaitKind, WaitReason};
+use hive_election::{AdminRequest, MovePolicy, RedisOrder, WaitKind, WaitReason};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::operations::{BackupFile, Operation};
@@ -9,7 +9,7 @@ use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions::{leader_first, one_sync_replica, two_sync_replicas};
+use crate::executions::{leader_first, move_policy, one_sync_replica, two_sync_replicas};
 
 /// Starts a hive and a restore on B, and runs until a random moment of the restore.
 fn start_restore(w: &mut World) -> (Operation, Dataset) {
@@ -209,6 +209,22 @@ fn a_node_that_misses_the_handover_does_not_keep_the_old_master() {
         [A, B].into_iter().for_each(|host| w.delay_frames(host, C, 400 * MS));
         assert_eq!(w.expect_result(&restore), Ok(()));
         w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// The Redis with the file is busy when it is ordered to become the master, so the others elect the
+/// old master again. The order must not be executed when the script has ended (INV-31).
+#[test]
+fn a_promotion_that_has_waited_for_a_script_is_cancelled() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_at_once();
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data && w.is_detached(B));
+        w.expect(SEC, "the promotion is ordered", |w| {
+            w.running_sidecar(B).has_pending_order(|it| matches!(it, RedisOrder::Promote { .. }))
+        });
+        w.run_slow_script(B, 2_500 * MS);
+        assert_result_is_true(w, &restore, data);
     });
 }
 
