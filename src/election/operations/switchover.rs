@@ -367,7 +367,12 @@ impl Election {
     /// Step 2: asks all reachable nodes to hold their clients, and holds the local ones.
     fn broadcast_hold(&mut self, now: Time) {
         let epoch = self.facts.epochs.joined();
-        let others: BTreeSet<NodeId> = self.facts.reachable().map(|(node, _, _)| node).collect();
+        let mut others: BTreeSet<NodeId> = self.facts.reachable().map(|(node, ..)| node).collect();
+        if self.role.switchover().is_some_and(|it| it.needs_all_held(&self.facts)) {
+            // A follower passes the lease on to the nodes that it hears.
+            let heard = self.facts.heartbeats().flat_map(|(_, _, it)| &it.heard_peers);
+            others.extend(heard.map(|it| it.node).filter(|node| *node != self.facts.settings.me));
+        }
         let hold = Hold { epoch, hold: true };
         others.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
         if let Some(switchover) = self.role.switchover_mut() {
@@ -393,12 +398,10 @@ impl Election {
     }
 
     /// Step 3: pauses writes on the master, once all nodes hold their clients or the wait for them
-    /// has timed out. Restored data takes over before the old master is detached, so then no node may
-    /// be left with a lease for that master.
+    /// has timed out.
     fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self.role.switchover().is_some_and(|switchover| {
-            let needs_all = switchover.is_for_restore() && self.facts.needs_quorum();
-            !needs_all
+            !switchover.needs_all_held(&self.facts)
                 && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
         });
         if !self.routing.is_applied() {
@@ -709,6 +712,12 @@ impl Role {
 }
 
 impl Switchover {
+    /// Restored data takes over before the old master is detached, so with a quorum no node may be left
+    /// with a lease for that master.
+    fn needs_all_held(&self, facts: &Facts) -> bool {
+        self.is_for_restore() && facts.needs_quorum()
+    }
+
     fn is_for_restore(&self) -> bool {
         matches!(self.initiator, SwitchoverInitiator::Leader(MoveReason::Restore(_)))
     }

@@ -228,6 +228,25 @@ fn a_promotion_that_has_waited_for_a_script_is_cancelled() {
     });
 }
 
+/// The leader does not reach C, but B keeps the lease of C alive. C must have lost its route to the old
+/// master before the restored data is served (INV-40).
+#[test]
+fn restored_data_waits_for_a_node_that_only_hears_the_leader_through_another() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        // The old master keeps its role while its data is saved.
+        (w.config.rescue, w.config.rescue_time) = (true, (SEC, SEC));
+        w.start_hive_at_once();
+        w.partition(A, C, Ports::Peer);
+        w.run_for(1_500 * MS);
+        let (restore, data) = w.restore(B, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
+        w.delay_frames(B, C, 300 * MS);
+        w.expect(5 * SEC, "the file is served", |w| w.routes_to(B, B));
+        w.heal_network();
+        assert_eq!(w.expect_result(&restore), Ok(()));
+    });
+}
+
 /// The person was told that nothing was restored. That stays true if all other copies are lost.
 #[test]
 fn a_restore_that_has_failed_is_not_served_although_all_other_nodes_are_empty() {
