@@ -488,6 +488,7 @@ fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
         number: 0,
         lease: lease.map(|remaining| requested_at.saturating_add(remaining.as_micros() as u64)),
         moves: None,
+        master_since: 0,
         successors: Vec::new(),
     })
 }

@@ -141,6 +141,7 @@ impl RoutePublisher {
             route: PublishedRoute::Hold,
             lease: None,
             moves: None,
+            master_since: 0,
             successors: Vec::new(),
         };
         // The event loop's clock stops while the machine sleeps, so times converted with this
@@ -163,14 +164,15 @@ impl RoutePublisher {
     /// `HoldAtMaster` (a switchover), `on_applied` is called when the proxies hold their clients or
     /// the wait for them times out. For any other route it is called at once.
     pub fn set_route(&mut self, number: u64, route: &Route, move_policy: MovePolicy) {
-        if let Some(run_id) = route.run_id()
-            && let Some(from) = self.master_run_id.replace(run_id)
-            && from != run_id
-        {
-            self.notice.moves = SessionMoves::new(from, move_policy, self.clock_origin);
-        }
         self.notice.number = number;
         self.notice.route = PublishedRoute::from(route);
+        if let Some(master) = self.notice.route.master()
+            && let Some(from) = self.master_run_id.replace(master.server.run_id)
+            && (from != master.server.run_id || move_policy == MovePolicy::None)
+        {
+            self.notice.moves = SessionMoves::new(from, move_policy, self.clock_origin);
+            self.notice.master_since = master.epoch;
+        }
         let is_held = matches!(route, Route::HoldAtMaster { .. });
         if !(self.send_notice() && is_held) {
             (self.on_applied)(number);
@@ -614,6 +616,7 @@ mod tests {
             route: PublishedRoute::Hold,
             lease: None,
             moves: None,
+            master_since: 0,
             successors: Vec::new(),
         }
     }

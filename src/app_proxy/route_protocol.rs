@@ -68,6 +68,10 @@ pub(crate) struct RouteNotice {
     pub lease: Option<u64>,
     /// Which sessions of the previous master may continue on the new master; `None` if none may.
     pub moves: Option<SessionMoves>,
+    /// The epoch in which the node last saw its master, or the data of its master, replaced. A proxy that
+    /// has missed this may find the same Redis process as master, but with other data.
+    #[serde(default)]
+    pub master_since: u64,
     /// Redis servers that may be the next master.
     #[serde(default)]
     pub successors: Vec<RouteServer>,
@@ -258,6 +262,7 @@ mod tests {
                 number: 2,
                 route: PublishedRoute::from(&route),
                 lease: Some(3),
+                master_since: 3,
                 moves: SessionMoves::new(
                     run_id,
                     MovePolicy::Switchover { replied_before: Time(4) },

@@ -48,6 +48,8 @@ pub(crate) struct RouteSelector {
     master_heard_at: u64,
     /// The last master that clients were forwarded to.
     last_master: Option<RouteServer>,
+    /// The last epoch in which they were.
+    last_epoch: u64,
 }
 
 impl RouteSelector {
@@ -59,6 +61,7 @@ impl RouteSelector {
             heard_at: 0,
             master_heard_at: 0,
             last_master: None,
+            last_epoch: 0,
         }
     }
 
@@ -98,6 +101,14 @@ impl RouteSelector {
         let route = best.unwrap_or(&first.notice).route.clone();
         let any_holds = eligible.iter().any(|report| report.notice.route == PublishedRoute::Hold);
         let route = if best.is_none() && any_holds { PublishedRoute::Hold } else { route };
+        let is_replaced = best.is_some_and(|it| it.master_since > self.last_epoch);
+        if is_replaced && self.is_same_run(route.master().map(|master| master.server)) {
+            // Only a change of the master ends sessions, so a route without one has to come between.
+            self.last_master = None;
+            if self.route.master().is_some() {
+                return self.set_route(PublishedRoute::Hold, None, clock);
+            }
+        }
         self.set_route(route, best, clock)
     }
 
@@ -128,6 +139,7 @@ impl RouteSelector {
         }
         let move_policy = self.move_policy(&route, source, clock);
         self.last_master = route.master().map(|master| master.server).or(self.last_master);
+        self.last_epoch = route.master().map_or(self.last_epoch, |master| master.epoch);
         self.route = route.clone();
         Some((route, move_policy))
     }
@@ -283,6 +295,7 @@ mod tests {
             route,
             lease,
             moves,
+            master_since: 0,
             successors,
         };
         NodeReport { notice, is_pushed: true }
@@ -315,6 +328,18 @@ mod tests {
             "without a report the route stays"
         );
         assert_eq!(route_after(&mut selector, &[&old, &held]), PublishedRoute::Hold);
+    }
+
+    #[test]
+    fn sessions_end_if_the_same_redis_is_the_master_again_after_a_missed_one() {
+        let mut selector = RouteSelector::new();
+        selector.select(NOW, &[&forward(5, 1)]);
+        let mut back = forward(7, 1);
+        back.notice.master_since = 7;
+        assert_eq!(route_after(&mut selector, &[&back]), PublishedRoute::Hold);
+        let reopened = Some((back.notice.route.clone(), MovePolicy::None));
+        assert_eq!(selector.select(NOW, &[&back]), reopened);
+        assert_eq!(selector.select(NOW, &[&back]), None);
     }
 
     #[test]

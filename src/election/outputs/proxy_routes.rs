@@ -22,7 +22,7 @@ use crate::timers::{
 };
 use crate::{
     Action, DataCopy, Election, Epoch, Leadership, Master, Message, MovePolicy, NodeId, RedisAddr,
-    RedisRole, ReplicationInfo, Route, RunId, Settings, Time, lost_bytes,
+    RedisRole, ReplId, ReplicationInfo, Route, RunId, Settings, Time, lost_bytes,
 };
 
 /// How many recent offsets of the master are kept. If the next master has not reached the newest
@@ -77,6 +77,9 @@ pub(crate) struct ActiveHold {
 #[derive(Debug, Default)]
 pub(crate) struct SessionTracker {
     master: Option<RunId>,
+    /// The last epoch in which the sessions had that master, and its replication id then. The run id
+    /// alone names a process, which may get other data.
+    stream: (Epoch, ReplId),
     readings: VecDeque<MasterReading>,
     /// The master's `INFO` after a switchover demoted it. That master has acknowledged no write
     /// beyond the offset in this `INFO`.
@@ -104,7 +107,12 @@ impl Election {
         if !self.routing.try_advance_epoch(leadership.epoch) {
             return self.set_route(Route::Hold);
         }
-        let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
+        let (epoch, Master { addr: master, run_id, replid, .. }) =
+            (leadership.epoch, leadership.master);
+        if self.sessions.has_other_data(&leadership, || self.facts.master_info(run_id)) {
+            self.sessions = SessionTracker::default();
+            self.set_route(Route::Hold);
+        }
         let should_hold =
             self.is_holding_for(&leadership) || self.role.is_holding_for_split_brain(&self.facts);
         let route = if should_hold || self.should_wait_for_new_master(&leadership) {
@@ -115,6 +123,9 @@ impl Election {
             Route::Forward { epoch, master, run_id }
         };
         self.set_route(route);
+        if self.sessions.master == Some(run_id) {
+            self.sessions.stream = (epoch, replid);
+        }
     }
 
     /// Before a new leadership with this master: a reply that the expired lease has stopped may only
@@ -498,13 +509,28 @@ impl SessionTracker {
         }
     }
 
+    /// Whether the master of the sessions has got other data while this node missed some epochs. Within
+    /// one epoch its replication id only changes without a loss, as in an undone switchover.
+    fn has_other_data(
+        &self,
+        leadership: &Leadership,
+        info: impl FnOnce() -> Option<ReplicationInfo>,
+    ) -> bool {
+        let (Master { run_id, replid, .. }, (epoch, stream)) = (leadership.master, self.stream);
+        self.master == Some(run_id)
+            && leadership.epoch != epoch
+            && replid != stream
+            && info().is_none_or(|info| info.replid2 != stream)
+    }
+
     /// Records an `INFO` of the master that was requested at `requested_at` or later.
     pub(crate) fn record_reading(&mut self, info: &ReplicationInfo, requested_at: Time) {
         self.record_if_demoted(info);
         let newer = self.readings.back().is_none_or(|last| requested_at > last.requested_at);
         // After its demotion, this Redis may report the offset of another master's stream.
         let is_master = info.role == RedisRole::Master && !info.loading;
-        if self.master == Some(info.run_id) && is_master && newer {
+        let has_same_data = [info.replid, info.replid2].contains(&self.stream.1);
+        if self.master == Some(info.run_id) && is_master && has_same_data && newer {
             if self.readings.len() == MAX_READINGS {
                 self.readings.pop_front();
             }

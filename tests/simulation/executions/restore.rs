@@ -247,6 +247,30 @@ fn restored_data_waits_for_a_node_that_only_hears_the_leader_through_another() {
     });
 }
 
+/// The master moves to the restored data and back while C is away. C finds the same Redis process as
+/// master, but its sessions have seen data that is gone (INV-45).
+#[test]
+fn sessions_end_if_their_master_has_got_other_data_meanwhile() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        w.run_for(SEC);
+        let route_no = w.running_sidecar(C).route_no;
+        w.stop_writers();
+        // For less than `--peer-timeout`, so that C does not miss its leader.
+        [A, B].into_iter().for_each(|host| w.partition(host, C, Ports::Both));
+        let (restore, data) = w.restore(B, 10);
+        w.expect(SEC, "A has the file", |w| w.data(A) == data && w.is_caught_up(A, B));
+        w.crash_node(B);
+        w.expect(SEC, "A is the master again", |w| w.is_master(A) && w.leads(A));
+        restore.cancel();
+        w.heal_network();
+        w.expect(5 * SEC, "C follows A", |w| w.copies_equal() && w.routes_to(C, A));
+        assert_ne!(w.running_sidecar(C).route_no, route_no, "the sessions of C continue");
+        assert_eq!(move_policy(w, C), MovePolicy::None);
+    });
+}
+
 /// The person was told that nothing was restored. That stays true if all other copies are lost.
 #[test]
 fn a_restore_that_has_failed_is_not_served_although_all_other_nodes_are_empty() {
