@@ -276,7 +276,8 @@ impl Election {
     /// Updates whether the local replica is out of sync because it cannot confirm writes (rule 2.3).
     pub(crate) fn refresh_confirm_obstacle(&mut self) {
         let obstacle = self.links.track_obstacle(&self.facts, &self.sync);
-        let is_known = self.facts.local.record_cannot_confirm(obstacle.is_some());
+        let cannot_confirm = obstacle.is_some() || self.sync.may_have_open_vote(&self.facts);
+        let is_known = self.facts.local.record_cannot_confirm(cannot_confirm);
         if let Some(obstacle) = obstacle.filter(|_| !is_known) {
             let text = format!("the local copy is not in sync: {obstacle}");
             self.report_now(EventKind::Warning, text);

@@ -360,9 +360,9 @@ impl SyncReplicas {
         let is_lost =
             !self.copy.counts() && (self.recovered_run.is_some() || facts.local.is_gone());
         let Some(leadership) = facts.leadership().filter(|_| is_lost) else { return };
-        // A retired copy stays lost, so writes must not wait for it in a new epoch either.
-        let count = self.copy.get();
-        if count == CopyCount::Lost || (retiring && !count.is_lost_in(leadership.epoch)) {
+        // If the copy has to stay lost for now, writes must not wait for it in a new epoch either.
+        let (count, stays_lost) = (self.copy.get(), retiring || self.may_have_open_vote(facts));
+        if count == CopyCount::Lost || (stays_lost && !count.is_lost_in(facts.epochs.highest())) {
             // Choose the epoch in which the copy counts again. It must begin after the leader knows
             // of the loss, so wait until the leader hears this run of the sidecar.
             if leadership.leader == facts.settings.me || facts.is_reachable(leadership.leader) {
@@ -377,9 +377,19 @@ impl SyncReplicas {
         let info = copy.info;
         let is_master = info.run_id == leadership.master.run_id && info.role == RedisRole::Master;
         let has_term = is_master || copy.has_term_epoch(leadership.epoch);
-        if has_term && facts.epochs.highest() == leadership.epoch && !retiring {
+        if has_term && facts.epochs.highest() == leadership.epoch && !stays_lost {
             self.copy.apply(CountEvent::InSync(leadership.epoch));
         }
+    }
+
+    /// Whether a vote that an earlier run of this sidecar has given may still begin an epoch. If the
+    /// lost copy counted again before that, it could confirm a write that the winner lacks. With K = 1
+    /// it cannot, because no other epoch begins without this member and without that candidate.
+    pub(crate) fn may_have_open_vote(&self, facts: &Facts) -> bool {
+        let settings = &facts.settings;
+        settings.sync_replicas > 1
+            && !self.copy.counts()
+            && facts.clock.uptime() < settings.peer_timeout.max(settings.vote_timeout())
     }
 
     /// Whether this stopping follower gives up its copy, so that writes do not wait for it after it

@@ -803,3 +803,25 @@ fn a_failed_promotion_is_repeated_soon_if_the_hive_needs_that_copy() {
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// The earlier run of a sidecar may have voted for a candidate that is still collecting votes. Until
+/// that request has expired, the member must not confirm writes under another master.
+#[test]
+fn a_restarted_member_of_five_only_counts_when_its_earlier_votes_have_expired() {
+    let five_members = |config: &mut SimConfig| {
+        two_sync_replicas(config);
+        (config.quorum, config.members) = (3, 5);
+    };
+    run_scenario(5, five_members, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        let member = (w.agreed_leader().expect("the nodes agree") + 1) % 5;
+        let epoch = w.highest_epoch();
+        w.crash_node(member);
+        w.start_node(member);
+        w.run_for(950 * MS);
+        assert!(!w.sync_seen_by(member).copy_counts);
+        assert_eq!(w.highest_epoch(), epoch, "the leader begins epochs in vain");
+        w.expect(2 * SEC, "it counts", |w| w.sync_seen_by(member).copy_counts);
+    });
+}
