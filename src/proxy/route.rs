@@ -73,7 +73,7 @@ pub(crate) struct MoveDecision {
 
 /// The current route, and the recent changes of master. The control plane sets the route, and the
 /// workers acknowledge it.
-pub(crate) struct RouteTable {
+pub struct RouteTable {
     /// The [`RouteStamp`] of the newest route, which sessions read before every write without a
     /// lock.
     stamp: AtomicU64,
@@ -95,11 +95,7 @@ struct RouteTableState {
 
 impl RouteTable {
     /// Starts with all clients held.
-    pub(crate) fn new(
-        workers: usize,
-        sync_replicas: bool,
-        on_applied: RouteCallback,
-    ) -> RouteTable {
+    pub fn new(workers: usize, sync_replicas: bool, on_applied: RouteCallback) -> RouteTable {
         let current = ActiveRoute { generation: 0, route: Route::Hold, since: Instant::now() };
         RouteTable {
             stamp: AtomicU64::new(RouteStamp::new(0, &Route::Hold, sync_replicas).0),
@@ -117,7 +113,7 @@ impl RouteTable {
     /// Sets the route, unless it belongs to an older epoch. The caller has to wake the workers.
     ///
     /// If the route begins a new generation, `policy` says which sessions may continue in it.
-    pub(crate) fn set(&self, id: u64, route: Route, policy: MovePolicy) {
+    pub fn set(&self, id: u64, route: Route, policy: MovePolicy) {
         let mut state = lock(&self.state);
         state.sequence += 1;
         let epoch = match &route {
@@ -155,6 +151,11 @@ impl RouteTable {
 
     pub(crate) fn stamp(&self) -> RouteStamp {
         RouteStamp(self.stamp.load(Ordering::SeqCst))
+    }
+
+    /// The number of changes of the master so far.
+    pub fn generation(&self) -> u64 {
+        self.stamp().generation()
     }
 
     /// The newest route, and the sequence number with which a worker acknowledges it.

@@ -198,17 +198,16 @@ impl<'a> ForwardFilter<'a> {
             return Poll::Ready(true);
         }
         let marker_wait = marker_wait.get_or_insert_with(|| self.slot.new_marker_wait(now));
-        if self.worker.check_marker(self.slot.task_id.get(), marker_wait.marker) {
-            // If the master has changed, the replicas of the new master may have confirmed the
-            // marker without having this data.
-            if shared.routes.stamp().generation() == self.generation {
-                return Poll::Ready(true);
-            }
+        let is_confirmed = self.worker.check_marker(self.slot.task_id.get(), marker_wait.marker);
+        let is_late = now.since(marker_wait.since) >= shared.settings.hold_timeout;
+        let release =
+            marker_wait.poll_release(is_confirmed, &shared.routes, self.generation, is_late);
+        // After a change of the master, `master_change` deals with these replies.
+        if shared.routes.generation() != self.generation {
             self.worker.schedule_recheck(self.slot.task_id.get());
-        } else if now.since(marker_wait.since) >= shared.settings.hold_timeout {
-            return Poll::Ready(false);
+            return Poll::Pending;
         }
-        Poll::Pending
+        release
     }
 
     /// Appends a trailing marker to `requests`, which contain all outstanding requests of the

@@ -143,12 +143,10 @@ fn poll_deliver_last_replies(
 /// when enough replicas of the next master have the data that they show. Otherwise the client gets
 /// errors instead, so that it does not assume that its writes are durable.
 fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<(), SessionEnd>> {
-    let Some(&MarkerWait { marker, since }) = attached.marker_wait() else {
-        return Poll::Ready(Ok(()));
-    };
+    let Some(&wait) = attached.marker_wait() else { return Poll::Ready(Ok(())) };
     let (generation, session) = (attached.generation(), attached.session());
-    if ready!(poll_confirmed_by_successor(&session.slot, generation, marker, since)) {
-        return Poll::Ready(release_last_replies(attached, since));
+    if ready!(poll_confirmed_by_successor(&session.slot, generation, wait)) {
+        return Poll::Ready(release_last_replies(attached, wait.since));
     }
     attached.fail_unconfirmed_replies()?;
     // The next master may lack the unconfirmed writes, so the rules of a failover apply.
@@ -164,31 +162,19 @@ fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<
     }))
 }
 
-/// Whether the next master and enough of its replicas have the data that the master of
-/// `generation` reported before `since`. `false` if the next master lacks it, or after
-/// `--hold-timeout`.
-fn poll_confirmed_by_successor(
-    slot: &ClientSlot,
-    generation: u64,
-    marker: u64,
-    since: Time,
-) -> Poll<bool> {
-    let worker = slot.worker();
+/// Whether the next master and enough of its replicas have the data in the waiting replies of the
+/// master of `generation`. `false` if the next master lacks it, or after `--hold-timeout`.
+fn poll_confirmed_by_successor(slot: &ClientSlot, generation: u64, wait: MarkerWait) -> Poll<bool> {
+    let (worker, task_id) = (slot.worker(), slot.task_id.get());
     let shared = &*worker.shared;
-    let confirmed =
-        !shared.routes.stamp().syncs_replicas() || worker.check_marker(slot.task_id.get(), marker);
-    // The route is read after the marker. Otherwise a still later master, which lacks the data,
-    // could have confirmed the marker in between.
-    let has_data = shared.routes.has_data_before(generation, since);
-    let timed_out = worker.now().since(since) >= shared.settings.hold_timeout;
-    match has_data {
-        Some(true) if confirmed => Poll::Ready(true),
-        Some(true) | None if !timed_out => {
-            worker.schedule_recheck(slot.task_id.get());
-            Poll::Pending
-        }
-        _ => Poll::Ready(false),
+    let is_confirmed =
+        !shared.routes.stamp().syncs_replicas() || worker.check_marker(task_id, wait.marker);
+    let is_late = worker.now().since(wait.since) >= shared.settings.hold_timeout;
+    let release = wait.poll_release(is_confirmed, &shared.routes, generation, is_late);
+    if release.is_pending() {
+        worker.schedule_recheck(task_id);
     }
+    release
 }
 
 /// Delivers the buffered replies of the old master, which arrived before `received_at`.

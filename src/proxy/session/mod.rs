@@ -526,7 +526,7 @@ impl ClientSlot {
     /// Makes replies that arrived before `now` wait for a marker.
     fn new_marker_wait(&self, now: Time) -> MarkerWait {
         let trailing = self.trailing_marker.take().map(NonZeroU64::get);
-        MarkerWait { marker: self.worker().shared.markers.marker_for_reply(trailing), since: now }
+        self.worker().shared.markers.begin_wait(trailing, now)
     }
 
     fn expects_marker_reply(&self) -> bool {
