@@ -31,7 +31,8 @@ use crate::rules::{Lease, quorum, ranking, recorded_count};
 use crate::timers::ACTIVATION_TIMEOUT;
 use crate::{
     CopyCount, CopyShortage, CopyState, DataCopy, Epoch, Leadership, Marker, Membership, NodeId,
-    RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time, copy_state,
+    NodeRole, RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
+    copy_state,
 };
 
 /// The state of `--sync-replicas`: which copies still have every write that they acknowledged, and
@@ -439,7 +440,10 @@ impl SyncReplicas {
             return;
         };
         if leadership.leader != facts.settings.me {
-            if let Some(Heartbeat { sync, .. }) = facts.heartbeat(leadership.leader) {
+            // If the leader has just restarted, its heartbeat knows nothing of these numbers.
+            if let Some(Heartbeat { sync, role: NodeRole::Leader, .. }) =
+                facts.heartbeat(leadership.leader)
+            {
                 self.set_by_leader = true;
                 self.set_replicas(sync.required_copies, sync.tolerated_losses, configured);
             }

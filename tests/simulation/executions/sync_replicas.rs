@@ -825,3 +825,18 @@ fn a_restarted_member_of_five_only_counts_when_its_earlier_votes_have_expired() 
         w.expect(2 * SEC, "it counts", |w| w.sync_seen_by(member).copy_counts);
     });
 }
+
+/// The followers hear the new run of their leader's sidecar before they have noticed the end of the old
+/// one. If they took its K of 0, every election would wait for the member that is dead.
+#[test]
+fn followers_do_not_adopt_the_k_of_a_restarted_leader() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, one, other] = leader_first(w, [A, B, C]);
+        [one, other].into_iter().for_each(|host| w.freeze_sidecar(host, 400 * MS));
+        w.crash_node(leader);
+        w.start_node(leader);
+        w.run_for(350 * MS);
+        w.assert_always(2 * SEC, "K stays", |w| w.sync_seen_by(one).in_force);
+    });
+}
