@@ -174,6 +174,16 @@ impl Election {
         self
     }
 
+    /// Whether this node would win an election with the copy `own`, if just these nodes voted, with
+    /// these copies. The simulator tries all elections in this way.
+    #[cfg(feature = "testing")]
+    pub fn could_win(&self, own: DataCopy, votes: &[(&Election, DataCopy)]) -> bool {
+        let voters = || votes.iter().map(|(it, _)| *it).chain([self]);
+        let copies = || votes.iter().map(|(_, copy)| *copy).chain([own]);
+        self.sync.are_enough(&self.facts, voters().map(|it| (&it.sync, &it.facts)))
+            && rules::ranking::ranks_first(&own, copies().collect(), voters().map(|it| &it.facts))
+    }
+
     /// Handles one input, and appends what the driver has to do to `actions`, in the order in which
     /// to do it.
     pub fn handle(&mut self, clocks: Clocks, input: Input, actions: &mut Vec<Action>) {

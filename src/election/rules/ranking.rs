@@ -375,6 +375,18 @@ pub(crate) fn order_in(facts: &Facts, version: RankingVersion) -> CopyRanking {
     CopyRanking { last_write: facts.last_write(), ..CopyRanking::new(copies, version) }
 }
 
+/// Whether none of `copies` ranks above `own`, by what the nodes with these facts know together.
+#[cfg(feature = "testing")]
+pub(crate) fn ranks_first<'a>(
+    own: &DataCopy,
+    copies: Vec<DataCopy>,
+    nodes: impl Iterator<Item = &'a Facts>,
+) -> bool {
+    let last_write = nodes.map(Facts::last_write).max_by_key(|it| it.epoch).unwrap_or_default();
+    let ranking = CopyRanking { last_write, ..CopyRanking::new(copies, RankingVersion::Current) };
+    ranking.copies.iter().all(|other| ranking.compare(other, own).is_le())
+}
+
 /// The best complete copy among this node and the reachable peers. Copies with
 /// `excluded_replid` do not count.
 pub(crate) fn best_copy(facts: &Facts, excluded_replid: Option<HexId>) -> Option<DataCopy> {

@@ -578,6 +578,17 @@ impl SyncReplicas {
         others.chain(self.own_participant(facts, Epoch(0))).collect()
     }
 
+    /// Whether these members could begin an epoch for this node.
+    #[cfg(feature = "testing")]
+    pub(crate) fn are_enough<'a>(
+        &self,
+        facts: &Facts,
+        members: impl Iterator<Item = (&'a SyncReplicas, &'a Facts)>,
+    ) -> bool {
+        let members = members.filter_map(|(sync, facts)| sync.own_participant(facts, Epoch(0)));
+        self.enabled && copy_shortage(facts, &members.collect::<Vec<_>>()).is_none()
+    }
+
     /// Why too few copies are reachable for a vote request to succeed; `None` if there are enough.
     pub(crate) fn copies_unreachable_reason(&self, facts: &Facts) -> Option<String> {
         if !self.enabled || ablated!(facts, sync_any_epoch) {

@@ -3,13 +3,13 @@
 //! A request travels to the Redis that the route of its sidecar names, is executed or waits there,
 //! and its reply travels back. A proxy forwards nothing in either direction while its sidecar is
 //! frozen, its event loop is stalled, or its lease has ended. With `--sync-replicas` a reply also
-//! waits in the proxy until replicas have confirmed a marker that was sent behind the write.
+//! waits for a marker ([`crate::markers`]).
 
-use hive_election::{Epoch, Input, Marker, Master, RedisOrder, Route, RunId};
+use hive_election::{Marker, RedisOrder, Route, RunId};
 
-use crate::history::{Dataset, WriteId};
-use crate::redis::{QueuedCommand, ReplicaLink};
-use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World};
+use crate::history::WriteId;
+use crate::redis::QueuedCommand;
+use crate::world::{MS, Micros, SimEvent, World};
 
 /// Once a frozen Redis has this many commands queued, it drops further client requests. A longer
 /// queue would test nothing new.
@@ -28,22 +28,7 @@ const KEYS_PER_DELETE: u32 = 2;
 const MIN_KEYS: u64 = 5;
 
 /// How often TCP resends data over a cut path.
-const RETRANSMIT_INTERVAL: Micros = 100 * MS;
-
-/// How often a proxy sends another marker while replies are waiting.
-const MARKER_RESEND_INTERVAL: Micros = 20 * MS;
-
-/// While no marker is confirmed, that interval doubles this often, as it does in a real proxy.
-const MAX_RESEND_DOUBLINGS: u32 = 2;
-
-/// Up to this many waiting replies get a marker each at once. Further ones wait for the next resend.
-const MAX_MARKERS_UNDER_WAY: usize = 4;
-
-/// How often a marker is retried while a Redis or a sidecar cannot process it.
-const MARKER_RETRY_DELAY: Micros = 10 * MS;
-
-/// A marker that a node has not read after this time is lost.
-const MAX_MARKER_WAIT: Micros = 4 * SEC;
+pub(crate) const RETRANSMIT_INTERVAL: Micros = 100 * MS;
 
 /// What all clients together have experienced.
 #[derive(Debug, Default)]
@@ -71,7 +56,7 @@ pub(crate) struct ClientRequest {
     pub route_no: u32,
     pub kind: RequestKind,
     /// The marker that the proxy has sent directly behind the request, on the same connection.
-    trailing: Option<Marker>,
+    pub trailing: Option<Marker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -350,25 +335,8 @@ impl World {
         if forwards { GateState::Open } else { GateState::Closed }
     }
 
-    /// Passes a reply that replicas have confirmed to its client, if the client is still connected.
-    pub(crate) fn release_reply(&mut self, request: ClientRequest, run_id: RunId, write: WriteId) {
-        match self.gate_state(request) {
-            GateState::Disconnected => {}
-            GateState::Open => {
-                if let RequestKind::Read { known } = request.kind {
-                    self.check_read(request.host, run_id, write, known);
-                }
-                self.acknowledge(request.host, run_id, write);
-            }
-            GateState::Closed => self.schedule_in(
-                RETRANSMIT_INTERVAL,
-                SimEvent::ReleaseReply { request, run_id, write },
-            ),
-        }
-    }
-
     /// A client gets a successful reply, so from here on the write must not be lost.
-    fn acknowledge(&mut self, host: usize, run_id: RunId, write: WriteId) {
+    pub(crate) fn acknowledge(&mut self, host: usize, run_id: RunId, write: WriteId) {
         self.check_ack(host, run_id, write);
         self.record_session_ack(host, run_id, write);
         self.history.ack(write);
@@ -387,249 +355,5 @@ impl World {
             self.handle_reply(request, from, run_id, write);
         }
         (0..queued).for_each(|_| self.try_write(host));
-    }
-}
-
-/// The replies that wait in the proxies of one sidecar for `--sync-replicas`.
-#[derive(Debug, Default)]
-pub(crate) struct SyncWaits {
-    /// The master whose replies must wait, as set by `Action::AwaitCopies`. `Some(None)` means that
-    /// no reply waits. `None` means that no such action has come yet, and then all replies wait.
-    master: Option<Option<(Epoch, Master)>>,
-    /// The number of the newest marker.
-    number: u64,
-    /// The newest marker that enough copies have.
-    confirmed: u64,
-    /// Each waiting reply, with the number of the first marker that confirms it.
-    replies: Vec<(u64, PendingReply)>,
-    /// When the next marker is sent.
-    marker_at: Option<Micros>,
-    /// How many markers were sent since the last confirmation or change of master.
-    resends: u32,
-}
-
-impl SyncWaits {
-    fn resend_interval(&self) -> Micros {
-        MARKER_RESEND_INTERVAL << self.resends.min(MAX_RESEND_DOUBLINGS)
-    }
-
-    /// The newest confirmed marker, if replies wait for a later one.
-    pub(crate) fn newest_confirmed_if_waiting(&self) -> Option<u64> {
-        (self.master.flatten().is_some() && !self.replies.is_empty()).then_some(self.confirmed)
-    }
-}
-
-type PendingReply = (ClientRequest, RunId, WriteId);
-
-/// A marker on its way from a master to the node that is to read it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct MarkerInFlight {
-    pub marker: Marker,
-    /// The master that executed the marker.
-    from: ProcessId,
-    /// The master's data when it executed the marker. A replica only sees the marker once it has
-    /// this data.
-    data: Dataset,
-    offset: u64,
-    /// The generation of the reading node's Redis. If that Redis restarts, the marker is lost.
-    generation: u32,
-    /// Whether the reading node's Redis has passed the marker to its subscriber, the sidecar.
-    published: bool,
-    waited: Micros,
-}
-
-/// Markers, by which replicas confirm writes for `--sync-replicas`.
-impl World {
-    /// Passes a reply to its client, or with `--sync-replicas` lets it wait for a marker.
-    fn accept_reply(&mut self, request: ClientRequest, run: RunId, write: WriteId) {
-        let host = request.host;
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {
-            return self.acknowledge(host, run, write);
-        }
-        // The write counts as seen by the session although its reply still waits. The reply may be
-        // released after a change of master, so the new master must have the write (INV-45).
-        self.record_session_ack(host, run, write);
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        let waits = &mut sidecar.sync_waits;
-        let is_usable =
-            |it: &Marker| it.number == waits.number || self.config.trusts_overtaken_markers;
-        let trailing = request.trailing.filter(is_usable).map(|marker| marker.number);
-        waits.replies.push((trailing.unwrap_or(waits.number + 1), (request, run, write)));
-        let (confirmed, has_room) = (waits.confirmed, waits.replies.len() <= MAX_MARKERS_UNDER_WAY);
-        if trailing.is_some_and(|number| number <= confirmed) {
-            return self.release_confirmed(host, confirmed);
-        }
-        let interval = waits.resend_interval();
-        if trailing.is_none() && has_room {
-            self.publish_marker(host);
-        }
-        self.schedule_marker(host, interval);
-    }
-
-    /// The marker that a proxy sends directly behind a request to the master `run_id`. Half of all
-    /// requests get one. A real proxy only tries that while no marker is under way, but its threads
-    /// do not exclude each other, so safety must not depend on that.
-    fn trailing_marker(&mut self, host: usize, run_id: RunId) -> Option<Marker> {
-        let sidecar = self.hosts[host].sidecar.as_mut()?;
-        let (epoch, master) = sidecar.sync_waits.master??;
-        if master.run_id != run_id || self.rng.chance(1, 2) {
-            return None;
-        }
-        sidecar.sync_waits.number += 1;
-        let (node, incarnation, number) =
-            (sidecar.me, sidecar.incarnation, sidecar.sync_waits.number);
-        Some(Marker { node, incarnation, epoch, run_id, number })
-    }
-
-    fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
-        let at = self.now + self.rng.between(max_delay / 2, max_delay);
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        if sidecar.sync_waits.marker_at.is_none_or(|scheduled| scheduled > self.now + max_delay) {
-            sidecar.sync_waits.marker_at = Some(at);
-            let generation = sidecar.generation;
-            self.schedule_at(at, SimEvent::SendMarker { host, generation });
-        }
-    }
-
-    /// Executes `Action::AwaitCopies`: replies of `master` wait for markers from now on. With
-    /// `None`, all waiting replies are released.
-    pub(crate) fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        (sidecar.sync_waits.master, sidecar.sync_waits.resends) = (Some(master), 0);
-        if master.is_none() {
-            return self.release_confirmed(host, u64::MAX);
-        }
-        self.schedule_marker(host, MS);
-    }
-
-    /// Sends a scheduled marker, and schedules the next one while replies wait.
-    pub(crate) fn send_marker(&mut self, host: usize, generation: u32) {
-        let now = self.now;
-        let Some(sidecar) = self.sidecar(host, generation) else { return };
-        let waits = &mut sidecar.sync_waits;
-        if waits.marker_at.take_if(|at| *at == now).is_none() {
-            return;
-        }
-        let can_send = !sidecar.frozen && waits.master.flatten().is_some();
-        if !can_send || !waits.replies.is_empty() {
-            let interval = waits.resend_interval();
-            waits.resends += u32::from(can_send);
-            self.schedule_marker(host, interval);
-        }
-        if can_send {
-            self.publish_marker(host);
-        }
-    }
-
-    /// Sends one marker to the master, which covers all replies that are waiting.
-    fn publish_marker(&mut self, host: usize) {
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        let Some(Some((epoch, master))) = sidecar.sync_waits.master else { return };
-        let (node, incarnation, mut number) =
-            (sidecar.me, sidecar.incarnation, Marker::WITHOUT_WRITES);
-        if !sidecar.sync_waits.replies.is_empty() {
-            sidecar.sync_waits.number += 1;
-            number = sidecar.sync_waits.number;
-        }
-        let marker = Marker { node, incarnation, epoch, run_id: master.run_id, number };
-        let Some(server) = self.host_at(master.addr.ip) else { return };
-        let generation = self.hosts[server].redis.generation;
-        let delay = self.net.delay(&mut self.rng);
-        self.schedule_in(delay, SimEvent::ExecuteMarker { host, server, generation, marker });
-    }
-
-    /// The master publishes a marker: to its own sidecar, and to its replicas behind all earlier
-    /// writes.
-    pub(crate) fn execute_marker(
-        &mut self,
-        host: usize,
-        server: usize,
-        generation: u32,
-        marker: Marker,
-    ) {
-        let redis = &self.hosts[server].redis;
-        let same_run =
-            redis.alive && redis.generation == generation && redis.run_id == marker.run_id;
-        if !same_run || !self.net.can_reach_redis(host, server) {
-            return;
-        }
-        if redis.frozen || redis.is_busy(self.now) || redis.paused_until > self.now {
-            if self.config.drops_waiting_data && redis.frozen {
-                return;
-            }
-            return self.schedule_in(
-                MARKER_RETRY_DELAY,
-                SimEvent::ExecuteMarker { host, server, generation, marker },
-            );
-        }
-        let (data, offset, is_master) = (redis.data, redis.offset, redis.is_master());
-        for reader in 0..self.hosts.len() {
-            if reader != server && !is_master {
-                continue;
-            }
-            let generation = self.hosts[reader].redis.generation;
-            let from = (server, self.hosts[server].redis.generation);
-            let (published, waited) = (reader == server, 0);
-            let in_flight =
-                MarkerInFlight { marker, from, data, offset, generation, published, waited };
-            let delay = self.net.delay(&mut self.rng);
-            self.schedule_in(delay, SimEvent::ReadMarker { host: reader, in_flight });
-        }
-    }
-
-    /// A sidecar reads a marker from its Redis, once the stream has brought the marker there.
-    pub(crate) fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
-        let redis = &self.hosts[host].redis;
-        // Without `INFO`, the master's node reads a marker from its socket even if Redis has died.
-        let needs_info = host != in_flight.from.0 || self.config.persistence.is_some();
-        let is_gone = !redis.alive || redis.generation != in_flight.generation;
-        let longest_wait =
-            if self.config.drops_waiting_data { MARKER_RESEND_INTERVAL } else { MAX_MARKER_WAIT };
-        if (needs_info && is_gone) || in_flight.waited >= longest_wait {
-            return;
-        }
-        if !in_flight.published && !redis.frozen {
-            if redis.link != (ReplicaLink::Up { from: in_flight.from }) {
-                return;
-            }
-            let has_data = self.history.is_prefix(in_flight.data, redis.data);
-            in_flight.published = has_data && redis.offset >= in_flight.offset;
-        }
-        let can_read = self.is_awake(host);
-        // If the sidecar cannot read the marker yet, it tries again. It then reports the
-        // replication id that its Redis has at that later time.
-        let waits_for_info = needs_info && (redis.frozen || redis.is_busy(self.now));
-        if !in_flight.published || !can_read || waits_for_info {
-            // A stream that is late by much has been cut, and only moves when TCP resends it.
-            let waits_for_stream = !in_flight.published && !redis.frozen;
-            let longest = if waits_for_stream { RETRANSMIT_INTERVAL } else { MARKER_RETRY_DELAY };
-            let delay = (in_flight.waited / 2).clamp(MARKER_RETRY_DELAY, longest);
-            in_flight.waited += delay;
-            return self.schedule_in(delay, SimEvent::ReadMarker { host, in_flight });
-        }
-        let position = needs_info.then_some((redis.replid, redis.offset));
-        let generation = self.running_sidecar(host).generation;
-        self.deliver(host, generation, Input::Marker { marker: in_flight.marker, position });
-    }
-
-    /// Releases the replies that the marker with this number covers.
-    pub(crate) fn release_confirmed(&mut self, host: usize, number: u64) {
-        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-        if number != u64::MAX {
-            (sidecar.sync_waits.confirmed, sidecar.sync_waits.resends) = (number, 0);
-        }
-        let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
-            .into_iter()
-            .partition(|(before, _)| *before <= number);
-        sidecar.sync_waits.replies = waiting;
-        let ready: Vec<(u64, PendingReply)> = ready;
-        // Replies of an earlier master are dropped, because their clients were disconnected.
-        let master = sidecar.sync_waits.master.flatten().map(|(_, master)| master.run_id);
-        for (_, (request, run, write)) in ready {
-            if master.is_none_or(|master| master == run) {
-                self.release_reply(request, run, write);
-            }
-        }
     }
 }

@@ -1,5 +1,5 @@
-//! A deterministic simulator for the election. The election, the operations and the peer codec are
-//! the real ones. Everything around them is a model on a virtual clock: the rest of the sidecar, Redis, the
+//! A deterministic simulator for the election. The election, the operations, the peer codec and the
+//! proxy's decisions about markers are the real ones. Everything around them is a model on a virtual clock: the rest of the sidecar, Redis, the
 //! network, DNS and clients. A seed determines a whole run, so every failure can be replayed.
 //!
 //! All state is in one [`world::World`], and each module adds the methods of its subject to it.
@@ -22,12 +22,14 @@ pub mod hosts;
 pub mod invariants;
 pub mod lasting_faults;
 pub mod lasting_states;
+mod markers;
 pub mod network;
 pub mod operations;
 mod oracle;
 pub mod orders;
 pub mod outages;
 pub mod people;
+mod possible_elections;
 pub mod queries;
 pub mod redis;
 #[path = "../../support/rng.rs"]

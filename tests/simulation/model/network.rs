@@ -289,6 +289,7 @@ impl World {
             return;
         }
         self.check_heartbeat(host, &frame);
+        self.check_possible_elections();
         self.log_frame(host, None, &frame);
         let sent = self.encode_frame(host, &frame);
         if sent.bytes.len() > self.net.longest_broadcast.len() {

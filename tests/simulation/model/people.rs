@@ -28,6 +28,8 @@ impl World {
     pub fn replace_volume(&mut self, host: usize, volume: SimVolume) -> SimVolume {
         let earlier = std::mem::replace(&mut self.hosts[host].volume, volume);
         self.people.destroyed.extend(&earlier.rescued);
+        // An old snapshot claims to have writes that it lacks.
+        self.protected_write.take_if(|_| self.hosts[host].volume.record.is_some());
         earlier
     }
 

@@ -10,10 +10,11 @@ use hive_election::{
     Settings, StoredMetadata, Target, Time, Version,
 };
 
-use crate::clients::{ClientRequest, SyncWaits};
+use crate::clients::ClientRequest;
 use crate::history::WriteId;
 use crate::hosts::ForeignRedis;
 use crate::invariants::{SessionTracker, TrackedAdminRequest};
+use crate::markers::SyncProxy;
 use crate::network::PathState;
 use crate::orders::{PendingFence, PendingOrder, order_slot};
 use crate::world::{MS, Micros, ProcessId, SimEvent, World, host_name};
@@ -67,7 +68,7 @@ pub struct Sidecar {
     pub(crate) queued_requests: u32,
     /// Replies that arrived while the sidecar was frozen, each with the host that sent it.
     pub(crate) queued_replies: Vec<(ClientRequest, usize, RunId, WriteId)>,
-    pub(crate) sync_waits: SyncWaits,
+    pub(crate) sync_proxy: SyncProxy,
     /// The unanswered orders to the local Redis and to the watched master (see `order_slot`).
     pub(crate) orders: [Option<PendingOrder>; 2],
     /// The number of the newest order or fence.
@@ -181,7 +182,7 @@ impl World {
             liveness_deadline: self.now + LIVENESS_TIMEOUT,
             queued_requests: 0,
             queued_replies: Vec::new(),
-            sync_waits: Default::default(),
+            sync_proxy: Default::default(),
             orders: [None, None],
             order_no: 0,
             pending_min_replicas: None,
@@ -327,6 +328,7 @@ impl World {
     /// Sends the request of an operator to a sidecar. Returns the token for
     /// [`World::admin_result`].
     pub fn admin_request(&mut self, host: usize, request: AdminRequest) -> u64 {
+        self.protected_write.take_if(|_| matches!(request, AdminRequest::StartWithout(_)));
         let token = self.invariants.admin_requests.len() as u64 + 1;
         let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return token };
         let (generation, since) = (sidecar.generation, self.now);
@@ -525,6 +527,7 @@ impl World {
             Action::Route { id, route, move_policy } => {
                 self.check_route(host, &route);
                 self.check_moved_sessions(host, &route, move_policy);
+                self.set_reply_route(host, id, route.clone(), move_policy);
                 let delay = self.rng.between(50, 2 * MS);
                 self.schedule_in(delay, SimEvent::RouteConfirmed { host, generation, id, route });
             }
@@ -568,9 +571,12 @@ impl World {
                 let delay = self.rng.between(200, 2 * MS);
                 self.schedule_in(delay, SimEvent::CheckSidecar { host, generation, addr, node });
             }
-            Action::Lease(until) => self.set_lease(host, until),
+            Action::Lease(until) => {
+                self.set_lease(host, until);
+                self.release_replies(host);
+            }
             Action::AwaitCopies(master) => self.await_copies(host, master),
-            Action::MarkerConfirmed(number) => self.release_confirmed(host, number),
+            Action::MarkerConfirmed(number) => self.confirm_marker(host, number),
             Action::AdminResponse { token, result, message } => {
                 self.handle_admin_response(host, token, result, &message)
             }
@@ -606,6 +612,7 @@ impl World {
         sidecar.route = route;
         sidecar.route_id = id;
         self.handle_route_change(host);
+        self.release_replies(host);
         self.deliver(host, generation, Input::RouteConfirmed { id });
     }
 

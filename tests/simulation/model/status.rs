@@ -5,7 +5,6 @@
 //! have stayed the same for as long as that timeout takes. Nothing else is excused.
 
 use std::ops::AddAssign;
-use std::time::Duration;
 
 use hive_election::{
     AdminRequest, NodeProblem, NodeProblems, StopObstacle, WriteFacts, WriteObstacle,
@@ -84,8 +83,6 @@ struct WriteTracker {
     writable_since: Option<Micros>,
     /// When this host last added to [`StatusCounts::writes`].
     counted_at: Micros,
-    /// The newest confirmed marker while replies wait, and since when it has been the newest.
-    unconfirmed: Option<(u64, Micros)>,
 }
 
 /// A fault that is in force, with the hosts that have it.
@@ -208,8 +205,9 @@ impl World {
     /// The node has reported since `since` that writes work, and no fault has begun or ended.
     fn check_writes_work(&mut self, host: usize, since: Micros) {
         let (now, mut excused) = (self.now, self.silence_detection_time());
+        let is_waiting = self.running_sidecar(host).sync_proxy.unconfirmed_for(now).is_some();
         let tracker = &mut self.status.hosts[host];
-        if tracker.unconfirmed.is_some() {
+        if is_waiting {
             excused = excused.max(CONFIRMATION_TIMEOUT + REPORT_DELAY);
         }
         if now - since.max(tracker.counted_at) >= excused {
@@ -297,17 +295,13 @@ impl World {
             is_attached && now - redis.acked_at <= MAX_REPLICA_LAG
         });
         let connected_replicas = replicas.count() as u32;
-        let confirmed = self.running_sidecar(host).sync_waits.newest_confirmed_if_waiting();
-        let unconfirmed = &mut self.status.hosts[host].unconfirmed;
-        *unconfirmed = confirmed
-            .map(|number| unconfirmed.filter(|it| it.0 == number).unwrap_or((number, now)));
         WriteFacts {
             // The modelled Redis has no memory limit, and can always write its files.
             redis_refuses: false,
             connected_replicas,
             min_replicas: 0,
             fsyncs_always: self.config.persistence == Some(Fsync::Always),
-            unconfirmed_for: unconfirmed.map(|(_, since)| Duration::from_micros(now - since)),
+            unconfirmed_for: self.running_sidecar(host).sync_proxy.unconfirmed_for(now),
         }
     }
 }

@@ -13,10 +13,11 @@ use hive_election::{
     VolumeOrder,
 };
 
-use crate::clients::{ClientRequest, ClientStats, MarkerInFlight};
+use crate::clients::{ClientRequest, ClientStats};
 use crate::history::{Dataset, WriteHistory, WriteId};
 use crate::hosts::Host;
 use crate::invariants::Invariants;
+use crate::markers::MarkerInFlight;
 use crate::network::{Network, SentFrame, SimDns};
 use crate::operations::Operations;
 use crate::people::People;
@@ -160,6 +161,8 @@ pub struct World {
     pub history: WriteHistory,
     pub clients: ClientStats,
     pub invariants: Invariants,
+    /// The newest write that `--sync-replicas` has promised to keep (INV-58).
+    pub(crate) protected_write: Option<WriteId>,
     pub status: StatusChecks,
     pub operations: Operations,
     pub people: People,
@@ -196,6 +199,7 @@ impl World {
             history: WriteHistory::default(),
             clients: ClientStats::default(),
             invariants: Invariants::default(),
+            protected_write: None,
             status: StatusChecks::default(),
             operations: Operations::default(),
             people: People::default(),
@@ -334,10 +338,7 @@ impl World {
             SimEvent::Reply { request, from, run_id, write } => {
                 self.handle_reply(request, from, run_id, write);
             }
-            SimEvent::ReleaseReply { request, run_id, write } => {
-                self.release_reply(request, run_id, write)
-            }
-            SimEvent::SendMarker { host, generation } => self.send_marker(host, generation),
+            SimEvent::WakePublisher { host, generation } => self.run_publisher(host, generation),
             SimEvent::ExecuteMarker { host, server, generation, marker } => {
                 self.execute_marker(host, server, generation, marker);
             }
@@ -494,12 +495,7 @@ pub(crate) enum SimEvent {
         run_id: HexId,
         write: WriteId,
     },
-    ReleaseReply {
-        request: ClientRequest,
-        run_id: HexId,
-        write: WriteId,
-    },
-    SendMarker {
+    WakePublisher {
         host: usize,
         generation: u32,
     },
