@@ -64,28 +64,32 @@ macro_rules! plans {
 }
 
 plans! {
+    /// The three modes of the README are what most users run, so they get more than half of the seeds.
+    available_seeds: "available", available, 40;
+    durable_seeds: "durable", durable, 50;
+    persistent_seeds: "persistent", persistent, 25;
     /// With every kind of fault, all invariants hold and the hive converges.
-    general_seeds: "general", general, 60;
+    general_seeds: "general", general, 35;
     /// With `--quorum`, a replaced master never acknowledges a write.
-    quorum_seeds: "quorum", quorum, 15;
+    quorum_seeds: "quorum", quorum, 10;
     /// With `--members`, the quorum also holds while addresses change.
-    members_seeds: "members", members, 10;
+    members_seeds: "members", members, 6;
     /// With `--sync-replicas`, no acknowledged write is lost, and the hive still converges.
-    sync_seeds: "sync", sync, 15;
+    sync_seeds: "sync", sync, 10;
     /// Switchovers and rolling updates lose no write.
-    changes_seeds: "changes", changes, 15;
+    changes_seeds: "changes", changes, 10;
     /// The invariants hold while pauses begin and end among restarts and reused addresses.
-    pauses_seeds: "pauses", pauses, 8;
+    pauses_seeds: "pauses", pauses, 6;
     /// With volumes, the invariants also hold through total outages, and the hive starts again.
-    volumes_seeds: "volumes", volumes, 8;
+    volumes_seeds: "volumes", volumes, 6;
     /// With `--sync-replicas` and `appendfsync always`, power cuts lose no acknowledged write.
-    durable_volumes_seeds: "durable-volumes", durable_volumes, 8;
+    durable_volumes_seeds: "durable-volumes", durable_volumes, 5;
     /// A quorum of volumes serves and loses nothing, whenever the power fails.
-    volume_quorum_seeds: "volume-quorum", volume_quorum, 5;
+    volume_quorum_seeds: "volume-quorum", volume_quorum, 4;
     /// Clean stops, and the end of all processes at once, lose no write.
     clean_stops_seeds: "clean-stops", clean_stops, 4;
     /// Wrong volumes and `start-without` erase no acknowledged write.
-    people_seeds: "people", people, 8;
+    people_seeds: "people", people, 6;
 }
 
 /// Every seed that has ever failed, with its plan. A change of the model gives a seed another run, so a

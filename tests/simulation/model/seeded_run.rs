@@ -39,6 +39,8 @@ pub struct FaultPlan {
     pub late_streams: bool,
     /// Three or five nodes, or two and a witness, run with a majority as `--quorum`.
     pub quorum: bool,
+    /// Three nodes of this version have only the settings of their mode, as the README gives them.
+    pub has_defaults: bool,
     /// All nodes have `--members`.
     pub members: bool,
     /// All nodes have `--sync-replicas`, and no acknowledged write may be lost (INV-46).
@@ -71,6 +73,7 @@ impl FaultPlan {
             slow_syncs: false,
             late_streams: false,
             quorum: false,
+            has_defaults: false,
             members: false,
             sync: false,
             lossless: false,
@@ -103,6 +106,21 @@ impl FaultPlan {
     /// With `--sync-replicas`, no acknowledged write may be lost (ELECTION 8.3).
     pub fn sync() -> FaultPlan {
         FaultPlan { mix: FaultMix::sync(), sync: true, operations: true, ..FaultPlan::members() }
+    }
+
+    /// The available mode of the README, with every kind of fault.
+    pub fn available() -> FaultPlan {
+        FaultPlan { hosts: (3, 4), has_defaults: true, ..FaultPlan::general() }
+    }
+
+    /// The durable mode of the README.
+    pub fn durable() -> FaultPlan {
+        FaultPlan { has_defaults: true, ..FaultPlan::sync() }
+    }
+
+    /// The persistent mode of the README.
+    pub fn persistent() -> FaultPlan {
+        FaultPlan { has_defaults: true, ..FaultPlan::durable_volumes() }
     }
 
     /// Switchovers and rolling updates under load, which must lose no write.
@@ -337,6 +355,7 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
 fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> World {
     let (hosts, quorum, witness) = match [(3, 2, false), (5, 3, false), (3, 2, true)][rng.below(3)]
     {
+        _ if plan.quorum && plan.has_defaults => (3, 2, false),
         shape if plan.quorum => shape,
         _ => (pick_host_count(rng, plan.hosts), 1, false),
     };
@@ -346,7 +365,10 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     config.hidden_obstacles = plan.hidden_obstacles;
     config.persistence = plan.persistence;
     config.members = if plan.members { hosts } else { 0 };
-    if plan.sync {
+    if plan.sync && plan.has_defaults {
+        // The manual recommends `--sync-reads` to some users of these modes.
+        (config.sync_replicas, config.sync_reads) = (1, seed % 4 == 3);
+    } else if plan.sync {
         let max_sync = if witness { 1 } else { 2 };
         config.sync_replicas = rng.between(1, max_sync + 1) as u32;
         config.sync_preferred = rng.chance(1, 4) && !plan.people;
@@ -356,7 +378,8 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     config.first_ip = [1, 5, 7, 95][rng.below(4)];
     config.write_interval = rng.between(25, 90) * MS;
     config.rescue = rng.chance(1, 2);
-    config.min_replicas = if rng.chance(1, 4) { rng.between(1, 3) as u32 } else { 0 };
+    let varies = !plan.has_defaults;
+    config.min_replicas = if varies && rng.chance(1, 4) { rng.between(1, 3) as u32 } else { 0 };
     if rng.chance(1, 4) || plan.slow_syncs {
         config.transfer_time = (20 * MS, rng.between(30, 1_500) * MS);
         config.load_time = (20 * MS, rng.between(30, 2_500) * MS);
@@ -366,17 +389,17 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
     let mut world = World::new(config, hosts);
     if witness {
         world.hosts[rng.below(hosts)].witness = true;
-    } else if rng.chance(1, 8) {
+    } else if varies && rng.chance(1, 8) {
         world.hosts[rng.below(hosts)].priority = 0;
     }
     if plan.quorum && !plan.members && rng.chance(1, 3) {
         // Only some nodes have `--members`, as during the rollout of that flag.
         (0..hosts).for_each(|host| world.hosts[host].members = hosts * rng.below(2));
     }
-    if !plan.members && rng.chance(1, 6) {
+    if varies && !plan.members && rng.chance(1, 6) {
         (0..hosts).for_each(|host| world.hosts[host].old_version = rng.chance(1, 2));
     }
-    if seed.is_multiple_of(7) && plan.persistence.is_none() {
+    if varies && seed.is_multiple_of(7) && plan.persistence.is_none() {
         (0..hosts).step_by(2).for_each(|host| world.hosts[host].ranks_by_term_only = true);
     }
     // Clients delete keys with every second seed, but not if any node runs the first release,
@@ -506,8 +529,6 @@ impl World {
                 self.try_write(host);
                 done = done || self.run_until(100 * MS, acked);
             }
-            // The pause of 2 s after a lease may reach the master only when its path has opened.
-            done = done || self.run_until(200 * MS, acked);
             if !done && !self.invariants.is_violated() {
                 let snapshot = self.describe_hosts();
                 self.log(host, || format!("its write fails:\n{snapshot}"));
