@@ -24,6 +24,7 @@ WORKDIR /src
 RUN --mount=type=bind,source=Cargo.toml,target=/src/Cargo.toml \
     --mount=type=bind,source=Cargo.lock,target=/src/Cargo.lock \
     --mount=type=bind,source=src,target=/src/src \
+    --mount=type=bind,source=tests/safety_model/Cargo.toml,target=/src/tests/safety_model/Cargo.toml \
     --mount=type=bind,source=tests/simulation/Cargo.toml,target=/src/tests/simulation/Cargo.toml \
     --mount=type=bind,source=tests/support/Cargo.toml,target=/src/tests/support/Cargo.toml \
     --mount=type=bind,source=docs,target=/src/docs \
