@@ -577,8 +577,13 @@ impl LocalRedis {
     pub(crate) fn track_stream(&mut self, last_master: Option<Master>) {
         let complete = self.info().filter(|info| copy_state(info) == CopyState::Complete);
         let Some(info) = complete else { return };
+        let elected = last_master.map(|master| master.replid);
+        // Redis may have loaded that master's copy and been promoted since the last reading.
+        if elected == Some(info.replid2) && self.elected_stream != Some(info.replid) {
+            self.elected_stream = elected;
+        }
         let stream = *self.elected_stream.get_or_insert(info.replid);
-        if stream == info.replid || last_master.is_some_and(|it| it.replid == info.replid) {
+        if stream == info.replid || elected == Some(info.replid) {
             (self.elected_stream, self.fork_offset) = (Some(info.replid), None);
         } else if stream == info.replid2 {
             self.fork_offset = Some(info.second_offset.saturating_sub(1));

@@ -840,3 +840,22 @@ fn followers_do_not_adopt_the_k_of_a_restarted_leader() {
         w.assert_always(2 * SEC, "K stays", |w| w.sync_seen_by(one).in_force);
     });
 }
+
+/// A person promotes a replica right after its full sync, before its sidecar has seen the new copy. Its
+/// own writes must not make it outrank the copies with confirmed writes (INV-58).
+#[test]
+fn a_replica_that_is_promoted_by_hand_right_after_its_full_sync_ranks_where_it_left() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        let [_, replica, _] = leader_first(w, [A, B, C]);
+        w.config.load_time = (400 * MS, 400 * MS);
+        w.force_full_sync(replica);
+        w.expect(3 * SEC, "it loads", |w| w.hosts[replica].redis.is_loading());
+        w.expect(SEC, "it has loaded", |w| !w.hosts[replica].redis.is_loading());
+        w.promote_by_hand(replica, 1 << 20);
+        w.run_for(SEC);
+        w.stop_writers();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
