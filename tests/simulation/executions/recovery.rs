@@ -410,7 +410,7 @@ fn files_are_rescued_before_a_full_sync_that_no_order_has_begun() {
     };
     run_scenario(3, configure, |w| {
         let [master, loading, other] = start(w);
-        w.invariants.disabled = true;
+        w.invariants.has_wrong_election = true;
         w.stop_writers();
         w.expect(SEC, "all have the data", World::copies_equal);
         let data = w.data(master);
@@ -442,7 +442,7 @@ fn a_link_to_an_earlier_master_approves_no_full_sync() {
     };
     run_scenario(3, configure, |w| {
         let [master, absent, other] = start(w);
-        w.invariants.disabled = true;
+        w.invariants.has_wrong_election = true;
         w.stop_writers();
         w.expect(SEC, "all have the data", World::copies_equal);
         let data = w.data(master);

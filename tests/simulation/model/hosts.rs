@@ -86,11 +86,10 @@ pub struct Host {
     pub ranks_by_term_only: bool,
     /// When a client of this host last got a successful reply.
     pub last_ack_at: Micros,
-    pub(crate) redis_started_at: Micros,
     /// The run id of a local Redis whose data may be replaced by less data without a violation. It
     /// is set when this node steps down for a leader with more replicas (ELECTION 5) or one that
     /// more nodes reach (4.11), or when an operator sends the Redis an order or discards its copy.
-    pub(crate) discardable_run: Option<RunId>,
+    pub(crate) discardable_run: Option<(RunId, crate::exceptions::Exception)>,
     /// Since when this node has been leading although its Redis is no longer the master that it
     /// announced (INV-32).
     pub(crate) false_leader_since: Option<Micros>,
@@ -149,7 +148,6 @@ impl World {
             old_version: false,
             ranks_by_term_only: false,
             last_ack_at: 0,
-            redis_started_at: 0,
             discardable_run: None,
             false_leader_since: None,
         });
@@ -222,7 +220,6 @@ impl World {
         self.hosts[host].redis.backlog_bytes = backlog_bytes;
         self.hosts[host].redis.set_server(server);
         let run_id = self.hosts[host].redis.run_id;
-        self.hosts[host].redis_started_at = self.now;
         self.net.record_host_fault(self.now, host);
         self.log(host, || format!("redis starts empty, run {run_id:?}"));
         self.load_files(host);

@@ -1,6 +1,7 @@
 //! The checks of the invariants in `docs/internals/invariants.md` that must hold at every moment.
 //! The model calls them when something happens, and they see the true state of all hosts, which no
-//! node does. What must hold at the end of a run is checked in [`crate::seeded_run`].
+//! node does. What must hold at the end of a run is checked in [`crate::seeded_run`], and what the
+//! checks tolerate is listed in [`crate::exceptions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use hive_election::{
     RedisAddr, RedisOrder, Route, RunId, Term,
 };
 
+use crate::exceptions::Exception;
 use crate::history::{Dataset, WriteId};
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
 use crate::sidecar::{ObservedState, Sidecar};
@@ -19,17 +21,17 @@ use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 const STABLE_PERIOD: Micros = 1_500 * MS;
 
 /// How long two masters may accept clients among nodes that all reach each other (INV-24).
-const MAX_SPLIT_BRAIN: Micros = 3 * SEC;
+const MAX_SPLIT_BRAIN: Micros = Exception::RecentFault.allows(STABLE_PERIOD);
 
 /// How long a leader may take to notice that its Redis is no longer its master (INV-32).
-const MAX_DETECTION_TIME: Micros = 1_500 * MS;
+const MAX_DETECTION_TIME: Micros = Exception::RecentFault.allows(STABLE_PERIOD);
 
 /// How long clients may be held (INV-39): one second, plus a margin for a late event loop and for
 /// the interval of the periodic checks.
-const MAX_HOLD: Micros = 1_400 * MS;
+const MAX_HOLD: Micros = Exception::ClientsWait.allows(1_400 * MS);
 
 /// How long the answer to an operator's request may take (INV-41).
-const ADMIN_REQUEST_TIMEOUT: Micros = 10 * SEC + 300 * MS;
+const ADMIN_REQUEST_TIMEOUT: Micros = Exception::ElectionTime.allows(10 * SEC + 300 * MS);
 
 /// A promotion within this time of a leadership transfer counts as part of that switchover.
 const TRANSFER_WINDOW: Micros = 3 * SEC;
@@ -45,14 +47,20 @@ const MAX_TRACKED_REPLIES: usize = 256;
 
 const MIB: u64 = 1 << 20;
 
+/// The invariants that say which copy must win.
+const BROKEN_BY_WRONG_ELECTION: [&str; 4] = ["INV-25", "INV-26", "INV-28", "INV-30"];
+
+/// A hive whose master is a foreign Redis copies it and gives it orders, and its writes fail.
+const BROKEN_BY_FOREIGN_MASTER: [&str; 3] = ["INV-27", "INV-35", "INV-55"];
+
 /// The violations of a run, and the records from which checks and tests draw their conclusions.
 #[derive(Debug, Default)]
 pub struct Invariants {
     /// One line for each violation, which begins with the number of the invariant.
     pub violations: Vec<String>,
-    /// Set when a Redis without a running sidecar has copied a foreign Redis. No node could prevent
-    /// that, and nothing can be demanded of the run afterwards.
-    pub disabled: bool,
+    /// A test has planted faults in the election, to show that the volumes do not rely on it. That
+    /// breaks the invariants in `BROKEN_BY_WRONG_ELECTION`, and no others.
+    pub has_wrong_election: bool,
     /// How many full syncs have begun.
     pub full_syncs: u64,
     /// How often each host has probed each Redis address.
@@ -83,6 +91,8 @@ pub struct Invariants {
     /// The data of each host at its last promotion, with the newest term among the copies that this
     /// data contained then. A full sync replaces those copies, but not what the data is worth.
     promoted_terms: BTreeMap<usize, (Dataset, Term)>,
+    /// The hosts with a foreign Redis that a Redis has copied while its sidecar could not act.
+    copied_strangers: BTreeSet<usize>,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -181,12 +191,48 @@ impl World {
         host: usize,
         details: impl FnOnce() -> String,
     ) {
-        if self.invariants.disabled {
+        let is_among = |numbers: &[&str]| numbers.iter().any(|it| invariant.starts_with(it));
+        if self.invariants.has_wrong_election && is_among(&BROKEN_BY_WRONG_ELECTION) {
+            return;
+        }
+        if is_among(&BROKEN_BY_FOREIGN_MASTER)
+            && self.excuses(Exception::StrangerAdopted, self.has_foreign_master())
+        {
             return;
         }
         let text = format!("{invariant} at {}: {}", host_name(host), details());
         self.log(host, || format!("VIOLATED {text}"));
         self.invariants.violations.push(text);
+    }
+
+    /// Whether a foreign Redis that some Redis has copied unguarded was announced as the master.
+    fn has_foreign_master(&self) -> bool {
+        let copied = &self.invariants.copied_strangers;
+        self.invariants
+            .announcements
+            .iter()
+            .any(|it| copied.iter().any(|host| self.hosts[*host].redis.run_id == it.run_id))
+    }
+
+    /// Lets the running Redis of this host lose its data, for this reason.
+    pub(crate) fn allow_discarding(&mut self, host: usize, reason: Exception) {
+        self.hosts[host].discardable_run = Some((self.hosts[host].redis.run_id, reason));
+    }
+
+    #[track_caller]
+    fn excuses_discarding(&self, host: usize) -> bool {
+        let (machine, abandoned) = (&self.hosts[host], &self.invariants.abandoned_loads);
+        let reason = machine.discardable_run.filter(|(run, _)| *run == machine.redis.run_id);
+        reason.is_some_and(|(_, reason)| self.excuses(reason, true))
+            || self.excuses(Exception::AbandonedLoad, abandoned.contains(&host))
+    }
+
+    /// Whether two nodes may lack each other's state, because they are apart, or were a moment ago.
+    #[track_caller]
+    fn excuses_ignorance(&self, a: usize, b: usize) -> bool {
+        self.excuses(Exception::Partition, !self.net.can_reach_peer(a, b))
+            || self
+                .excuses(Exception::RecentFault, self.net.had_fault(self.now, a, b, STABLE_PERIOD))
     }
 
     /// Runs five times a second, and checks the states that are only allowed for a limited time.
@@ -244,15 +290,18 @@ impl World {
         self.check_announcement(host, generation, leadership.epoch, leadership.master.run_id);
     }
 
-    /// INV-21: two nodes that can know of each other never lead the same epoch, and no node
-    /// announces two masters in one epoch.
+    /// INV-21: two nodes never lead the same epoch, and no node announces two masters in one epoch.
     fn check_announcement(&mut self, host: usize, generation: u32, epoch: Epoch, run: RunId) {
-        let now = self.now;
         let other = self.invariants.announcements.iter().rev().find(|entry| {
             let same = (entry.host, entry.generation) == (host, generation);
-            let was_known = !same
-                && self.net.is_stable(now, entry.host, host, (now - entry.at) + STABLE_PERIOD);
-            entry.epoch == epoch && (was_known || (same && entry.run_id != run))
+            let sidecar = self.hosts[entry.host].sidecar.as_ref();
+            let has_ended = sidecar.is_none_or(|it| it.generation != entry.generation);
+            let is_unknown = || {
+                self.excuses(Exception::ForgottenEpoch, has_ended)
+                    || self.excuses(Exception::SilentNode, !self.is_awake(entry.host))
+                    || self.excuses_ignorance(entry.host, host)
+            };
+            entry.epoch == epoch && if same { entry.run_id != run } else { !is_unknown() }
         });
         if let Some(other) = other.copied() {
             let host_name = host_name(other.host);
@@ -264,7 +313,7 @@ impl World {
             epoch,
             host,
             generation,
-            at: now,
+            at: self.now,
             run_id: run,
         });
     }
@@ -323,11 +372,11 @@ impl World {
                 sidecar.observed.leadership.filter(|_| sidecar.observed.role == NodeRole::Leader);
             let redis = &machine.redis;
             !sidecar.frozen
-                && !redis.frozen
                 && leadership.is_some_and(|leadership| {
                     leadership.master.addr == addr
                         && (!redis.is_master() || redis.run_id != leadership.master.run_id)
                 })
+                && !self.excuses(Exception::HungRedis, redis.frozen)
         });
         let since = &mut self.hosts[host].false_leader_since;
         if !invalid {
@@ -353,18 +402,25 @@ impl World {
                     .master_changes
                     .extend(new.master_changed().then_some((host, new.planned)));
             }
-            let (run_id, data) = (self.hosts[host].redis.run_id, self.hosts[host].redis.data);
+            let data = self.data(host);
             let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
             if let EventKind::SteppedDown { .. } = kind {
                 sidecar.step_down_reason.clone_from(&reason);
             }
             match kind {
                 EventKind::SteppedDown {
-                    cause: Cause::SplitBrain | Cause::BetterReach,
+                    cause: cause @ (Cause::SplitBrain | Cause::BetterReach),
                     lost_bytes,
                 } => {
                     sidecar.reported_lost_bytes = lost_bytes;
-                    self.hosts[host].discardable_run = Some(run_id);
+                    self.allow_discarding(
+                        host,
+                        if cause == Cause::SplitBrain {
+                            Exception::SplitBrain
+                        } else {
+                            Exception::CutOffMaster
+                        },
+                    );
                     self.invariants.discarded.push(data);
                 }
                 EventKind::SwitchoverStep => sidecar.switchover_steps.push(reason),
@@ -432,43 +488,45 @@ impl World {
         }
     }
 
-    /// Compares the Redis of `host`, which is being promoted, with the host `other`, if the two
-    /// reach each other. `other` must have no copy if the promoted Redis is empty (INV-25), no
-    /// better copy (INV-28), and no open route to another master (INV-31).
+    /// Compares the Redis of `host`, which is being promoted, with the host `other`. `other` must
+    /// have no copy if the promoted Redis is empty (INV-25), no better copy (INV-28), and in a
+    /// failover no open route to another running Redis (INV-31).
     fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
         let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
-        let stable = self.net.is_stable(self.now, host, other, STABLE_PERIOD);
-        if other == host || machine.foreign.is_some() || !machine.powered || !stable {
+        if other == host || machine.foreign.is_some() || machine.outside || !machine.powered {
             return;
         }
-        let awake = self.is_awake(other) && !machine.throttled;
-        let consulted = awake && !machine.drops_votes && !self.hosts[host].throttled;
-        let redis = &machine.redis;
-        // The plans with volumes check which stored copy wins, by the writes that are lost.
+        let (redis, host_name) = (&machine.redis, host_name(other));
         let is_stored =
             self.config.persistence.is_some() && !winner.is_complete() && !winner.data.is_empty();
-        let consulted = consulted && !is_stored;
-        let has_copy = !is_stored
-            && redis.alive
-            && !redis.frozen
-            && !redis.follows_loader()
-            && (redis.is_complete() || redis.is_loading());
-        let host_name = host_name(other);
-        if !winner.is_complete() && has_copy && (awake || machine.listed) {
+        let has_copy =
+            redis.alive && !redis.follows_loader() && (redis.is_complete() || redis.is_loading());
+        if !winner.is_complete()
+            && !is_stored
+            && has_copy
+            && !self.excuses_ignorance(host, other)
+            && !self.excuses(Exception::HungRedis, redis.frozen)
+            && !self.excuses(Exception::SilentNode, !self.is_awake(other) && !machine.listed)
+            && !self.excuses(Exception::LateVote, machine.throttled && !machine.listed)
+        {
             return self.record_violation("INV-25", host, || {
                 format!("promoted while empty, but {host_name} has a copy")
             });
         }
-        let eligible = redis.is_serving(self.now)
-            && redis.is_complete()
-            && !machine.cannot_promote
-            && self.reaches_quorum(other);
         let same = self.history.lineage(winner.data) == self.history.lineage(redis.data);
-        let ahead = same && self.ranks_first(other, (self.term_of(winner.data), winner.offset));
-        if consulted
-            && eligible
-            && ahead
+        if redis.alive
+            && redis.is_complete()
+            && same
             && self.history.acked_missing_from(redis.data, winner.data) > 0
+            && self.ranks_first(other, (self.term_of(winner.data), winner.offset))
+            && !self.excuses_missing_vote(host, other)
+            && !self.excuses(Exception::HungRedis, redis.frozen)
+            && !self.excuses(
+                Exception::CopyWithoutQuorum,
+                !self.reaches_quorum(other) && self.config.sync_replicas == 0,
+            )
+            && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(other, winner.offset))
+            && !self.excuses(Exception::CutOffMaster, !self.net.is_stable(self.now, host, other, 0))
         {
             return self.record_violation("INV-28", host, || {
                 format!("promoted, but {host_name} has a better copy")
@@ -479,11 +537,21 @@ impl World {
         // after the switchover of an acting leader was undone. Nor does a route to a Redis that has ended.
         let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id && self.host_of_run(*run_id).is_some_and(|it| self.hosts[it].redis.alive));
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
-        if consulted && open && !planned {
+        if open && !planned && !self.excuses_missing_vote(host, other) {
             self.record_violation("INV-31", host, || {
                 format!("promoted, but {host_name} has its route open")
             });
         }
+    }
+
+    /// Whether `winner` may have been elected without the vote of `other`.
+    #[track_caller]
+    fn excuses_missing_vote(&self, winner: usize, other: usize) -> bool {
+        let voter = &self.hosts[other];
+        let is_late = voter.drops_votes || voter.throttled || self.hosts[winner].throttled;
+        self.excuses(Exception::SilentNode, !self.is_awake(other))
+            || self.excuses(Exception::LateVote, is_late)
+            || self.excuses_ignorance(winner, other)
     }
 
     /// Whether this node could get the votes of a quorum. Without `--members`, the vote of a
@@ -530,15 +598,13 @@ impl World {
         (redis.alive && demoted).then_some(old)
     }
 
-    /// INV-37: the new master of a switchover holds every acknowledged write of the old one, unless
-    /// it holds restored data.
+    /// INV-37: the new master of a switchover holds every acknowledged write of the old one.
     fn check_handover(&mut self, host: usize, old: usize) {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[old].redis.data);
-        if self.replaces(own_data, other_data) {
-            return;
-        }
         let missing = self.history.acked_missing_from(other_data, own_data);
-        if self.hosts[old].redis.alive && missing > 0 {
+        if missing > 0
+            && !self.excuses(Exception::ReplacedOnPurpose, self.replaces(own_data, other_data))
+        {
             let host_name = host_name(old);
             self.record_violation("INV-37", host, || {
                 format!("takes over without {missing} writes of {host_name}")
@@ -547,15 +613,19 @@ impl World {
     }
 
     /// Whether the copy of this host ranks before `other`, a term and offset of the same
-    /// lineage. Copies rank by term, then by offset. If any node runs the first release, which has
-    /// no terms, this host's copy must also have the larger offset.
+    /// lineage. Copies rank by term, then by offset.
     fn ranks_first(&self, host: usize, other: (Term, u64)) -> bool {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
         let copy = machine.sidecar.as_ref().and_then(|sidecar| sidecar.election.local_copy().0);
         let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term_of(data));
-        let any_old_version = self.hosts.iter().any(|machine| machine.old_version);
-        (term, offset) > other && !(any_old_version && offset <= other.1)
+        (term, offset) > other
+    }
+
+    /// Whether any node runs the first release, which has no terms, and the copy of this host is not
+    /// beyond `offset`.
+    fn loses_by_offset(&self, host: usize, offset: u64) -> bool {
+        self.hosts.iter().any(|it| it.old_version) && self.hosts[host].redis.offset <= offset
     }
 
     /// Estimates the term of `data`: the newest term among the nodes' copies that are a prefix of
@@ -598,85 +668,91 @@ impl World {
     /// another lineage (INV-26), or rank lower in the same lineage (INV-30).
     pub(crate) fn check_flush(&mut self, host: usize, sync: FullSync) {
         let source = sync.from.0;
-        let is_abandoned = self.invariants.abandoned_loads.contains(&host);
         if self.hosts[source].foreign.is_some() {
-            // The foreign Redis has taken over the address of this replica's former master, and a
-            // replica reconnects to that address by itself. Only its sidecar can prevent that, so
-            // it is no violation if the sidecar is dead or frozen, or was a moment ago.
-            let awake = self.is_awake(host);
-            if awake && !self.net.had_fault(self.now, host, host, STABLE_PERIOD) {
+            let is_unguarded =
+                !self.is_awake(host) || self.net.had_fault(self.now, host, host, STABLE_PERIOD);
+            if self.excuses(Exception::StrangerCopied, is_unguarded) {
+                self.invariants.copied_strangers.insert(source);
+            } else {
                 self.record_violation("INV-27", host, || "copies a foreign Redis".into());
             }
-            // From now on no node can tell the foreign data from the data of the hive, so all
-            // checks are switched off.
-            self.invariants.disabled = true;
             return;
         }
-        let redis = &self.hosts[host].redis;
-        let lost = self.history.acked_missing_from(redis.data, sync.data);
-        if !redis.is_complete() || lost == 0 {
-            return;
-        }
+        let (redis, host_name) = (&self.hosts[host].redis, host_name(source));
         let (own_data, other_data) = (redis.data, sync.data);
-        let host_name = host_name(source);
-        let discardable = self.hosts[host].discardable_run == Some(redis.run_id) || is_abandoned;
-        let is_restored = self.is_reported_as_restored(own_data) && !is_abandoned;
-        // Without a quorum, each side of a split brain may restore data, and one of them must lose.
-        // A node of the first release that returns ranks by offset, and so do all others then.
-        let may_lose = self.config.quorum <= 1 && self.is_loaded_apart(own_data, other_data)
-            || self.hosts.iter().any(|it| it.old_version && it.sidecar.is_some());
-        if self.replaces(own_data, other_data) && is_restored && !may_lose {
-            return self.record_violation("INV-48", host, || {
-                format!("restored data wiped by {host_name}")
-            });
-        }
-        // Until an operation has succeeded, either data set may win.
-        if self.replaces(own_data, other_data) || self.replaces(other_data, own_data) {
+        let lost = self.history.acked_missing_from(own_data, other_data);
+        if !redis.is_complete()
+            || lost == 0
+            || self.excuses(Exception::ReplacedOnPurpose, self.replaces(other_data, own_data))
+        {
             return;
         }
-        if self.history.lineage(own_data) != self.history.lineage(other_data) {
-            // A lineage that no second node has held may lose to a smaller one (ELECTION 2.4).
+        let invariant = if self.replaces(own_data, other_data) {
+            (!self.excuses_lost_restore(host, other_data)).then_some("INV-48")
+        } else if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
-            let tentative =
-                unreplicated && self.history.lineage(other_data) < self.history.lineage(own_data);
-            // Without its sidecar, a Redis copies whatever runs at the address of its master.
-            let may_lose = discardable || tentative || !self.is_awake(host);
-            if data_size(other_data) < data_size(own_data) && !may_lose {
-                self.record_violation("INV-26", host, || {
-                    format!("{lost} writes wiped by {host_name}")
-                });
-            }
-            return;
-        }
-        let supervised = self.is_supervised(host, source);
-        // The master may have written more since its snapshot. Its node only knows the term of the
-        // current data, so that data is used for the ranking if it continues the snapshot.
-        let current = self.data(source);
-        let master = if self.history.is_prefix(other_data, current) { current } else { other_data };
-        // The data of a leader that stepped down may be discarded. The same holds for its replicas,
-        // if they do not know the term of their copy.
-        let term_unknown = self.hosts[host]
-            .sidecar
-            .as_ref()
-            .and_then(|sidecar| sidecar.election.local_copy().0?.term)
-            .is_none();
-        let discarded =
-            self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
-        let discardable = discardable || (term_unknown && discarded);
-        let promoted = self.invariants.promoted_terms.get(&source);
-        let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
-        let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
-        if self.ranks_first(host, (term, sync.offset)) && supervised && !discardable {
-            self.record_violation("INV-30", host, || {
-                format!("{lost} writes discarded for {host_name}")
+            let is_younger = self.history.lineage(other_data) < self.history.lineage(own_data);
+            let is_wrong = data_size(other_data) < data_size(own_data)
+                && !self.excuses(Exception::TentativeLineage, unreplicated && is_younger)
+                && !self.excuses_discarding(host)
+                && !self.excuses(Exception::UnguardedFullSync, !self.is_awake(host))
+                && !self.excuses(Exception::StrangerAdopted, self.is_strangers_data(other_data));
+            is_wrong.then_some("INV-26")
+        } else {
+            self.discards_better_copy(host, sync).then_some("INV-30")
+        };
+        if let Some(invariant) = invariant {
+            self.record_violation(invariant, host, || {
+                format!("{lost} writes wiped by {host_name}")
             });
         }
     }
 
-    /// Whether the sidecar of `host` could have prevented a full sync from `source`. It has to run
-    /// for that, and a replica reconnects to a restarted master before any sidecar can react.
-    pub(crate) fn is_supervised(&self, host: usize, source: usize) -> bool {
-        self.is_awake(host) && self.now - self.hosts[source].redis_started_at > STABLE_PERIOD
+    fn is_strangers_data(&self, data: Dataset) -> bool {
+        let mut copied = self.invariants.copied_strangers.iter();
+        copied.any(|host| self.history.lineage(self.data(*host)) == self.history.lineage(data))
+    }
+
+    /// Whether the restored or imported data of this host may be replaced by the `earlier` data.
+    fn excuses_lost_restore(&self, host: usize, earlier: Dataset) -> bool {
+        let data = self.data(host);
+        // Without a quorum, each side of a split brain may restore data, and one of them must lose.
+        let is_apart = self.config.quorum <= 1 && self.is_loaded_apart(data, earlier);
+        let has_old_version = self.hosts.iter().any(|it| it.old_version && it.sidecar.is_some());
+        self.excuses(Exception::UnfinishedOperation, !self.is_reported_as_restored(data))
+            || self
+                .excuses(Exception::AbandonedLoad, self.invariants.abandoned_loads.contains(&host))
+            || self.excuses(Exception::SplitBrain, is_apart)
+            || self.excuses(Exception::RankedByOffset, has_old_version)
+    }
+
+    /// Whether this full sync replaces a copy that ranks before the master's, without an excuse.
+    fn discards_better_copy(&self, host: usize, sync: FullSync) -> bool {
+        let source = sync.from.0;
+        // The master may have written more since its snapshot. Its node only knows the term of the
+        // current data, so that data is used for the ranking if it continues the snapshot.
+        let current = self.data(source);
+        let master = if self.history.is_prefix(sync.data, current) { current } else { sync.data };
+        let promoted = self.invariants.promoted_terms.get(&source);
+        let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
+        let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
+        // The replicas of a leader that stepped down lose with it, unless they know their term.
+        let sidecar = self.hosts[host].sidecar.as_ref();
+        let is_on_losing_side = sidecar.and_then(|it| it.election.local_copy().0?.term).is_none()
+            && self
+                .invariants
+                .discarded
+                .iter()
+                .any(|it| self.history.is_prefix(self.data(host), *it));
+        self.ranks_first(host, (term, sync.offset))
+            && !self.excuses_discarding(host)
+            && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(host, sync.offset))
+            && !self.excuses(Exception::UnguardedFullSync, !self.is_awake(host))
+            && !self.excuses(Exception::SplitBrain, is_on_losing_side)
+            && !self.excuses(
+                Exception::StartedFromFile,
+                self.config.persistence.is_none() && self.hosts[source].redis.has_loaded_file,
+            )
     }
 
     /// INV-42: a stopping node with the last copy stays until another node has the data, or until
@@ -696,12 +772,8 @@ impl World {
             }
             _ => (redis.is_complete(), redis.data),
         };
-        // The data of a leader that lost a split brain is replaced even if its node stays.
-        let has_lost = self.invariants.discarded.contains(&own_data)
-            && machine.discardable_run == Some(redis.run_id);
         if !complete
             || !redis.alive
-            || has_lost
             || own_data.keys() == 0
             || self.history.acked_missing_from(own_data, Dataset::EMPTY) == 0
         {
@@ -713,28 +785,35 @@ impl World {
             let others = self.hosts.iter().enumerate().filter(|(other, _)| *other != host);
             others.filter(|(_, machine)| machine.foreign.is_none() && machine.redis.alive)
         };
-        // The data of a restore that has failed ranks after the earlier data (ELECTION 2.11).
+        let copies: Vec<Dataset> = others()
+            .filter(|(_, it)| it.redis.is_complete())
+            .map(|(_, it)| it.redis.data)
+            .collect();
+        if copies.iter().any(|data| self.history.lineage(*data) == lineage) {
+            return;
+        }
+        // The data of a leader that lost a split brain is replaced even if its node stays.
+        let has_lost = self.invariants.discarded.contains(&own_data)
+            && machine.discardable_run.is_some_and(|(run, _)| run == redis.run_id);
         let has_failed = self.is_reported_as_not_restored(own_data);
-        let other_has_copy = others().any(|(_, machine)| {
-            let data = machine.redis.data;
-            let wins = match self.replaces(own_data, data) {
-                true => has_failed,
-                false => self.replaces(data, own_data) || data_size(data) > data_size(own_data),
-            };
-            machine.redis.is_complete() && (self.history.lineage(data) == lineage || wins)
-        });
-        // The size of another data set changes with every write, so its last report decides.
+        let loses_to = |data: &Dataset| match self.replaces(own_data, *data) {
+            true => self.excuses(Exception::UnfinishedOperation, has_failed),
+            false => {
+                self.excuses(Exception::ReplacedOnPurpose, self.replaces(*data, own_data))
+                    || self
+                        .excuses(Exception::LargerLineage, data_size(*data) > data_size(own_data))
+            }
+        };
+        // The size of another data set changes with every write, so its last report counts too.
         let peers = machine.sidecar.iter().flat_map(|sidecar| sidecar.election.status().peers);
         let mut reported = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.copy);
-        let other_has_copy =
-            other_has_copy || reported.any(|it| it.in_sync && it.info.keys > own_data.keys());
+        let knows_larger = reported.any(|it| it.in_sync && it.info.keys > own_data.keys());
         let is_being_copied = others().any(|(_, machine)| match machine.redis.link {
             ReplicaLink::Transfer(sync) => sync.from == source && self.now < sync.ends_at,
             ReplicaLink::Loading(sync) => sync.from == source,
             _ => false,
         });
         let waited = stopping.is_some_and(|since| self.now - since >= LAST_COPY_TIMEOUT);
-        // A node that died a moment ago counts as alive, because no peer can know better yet.
         let just_died = (0..self.hosts.len()).any(|at| {
             let machine = &self.hosts[at];
             let restarted = machine.redis.generation > 1 && !machine.redis.is_complete();
@@ -743,7 +822,12 @@ impl World {
                 && machine.foreign.is_none();
             lost && self.net.had_fault(self.now, host, at, PEER_DETECTION_TIME)
         });
-        if !other_has_copy && !just_died && (is_being_copied || !waited) {
+        let is_excused = self.excuses(Exception::LastCopyTimeout, waited && !is_being_copied)
+            || self.excuses(Exception::SplitBrain, has_lost)
+            || copies.iter().any(loses_to)
+            || self.excuses(Exception::RecentFault, just_died)
+            || self.excuses(Exception::LargerLineage, knows_larger);
+        if !is_excused {
             let keys = own_data.keys();
             self.record_violation("INV-42", host, || {
                 format!("ends with the last copy of {keys} keys")
@@ -842,7 +926,11 @@ impl World {
         }
 
         let split_brain = routes.iter().any(|(a, run)| {
-            routes.iter().any(|(b, other)| a < b && run != other && self.fully_connected(*a, *b))
+            routes.iter().any(|(b, other)| {
+                a < b
+                    && run != other
+                    && !self.excuses(Exception::Partition, !self.fully_connected(*a, *b))
+            })
         });
         if !split_brain {
             self.invariants.two_masters_since = None;
@@ -870,20 +958,18 @@ impl World {
     }
 
     /// INV-38: with a quorum, an old master acknowledges no write once a newer master accepts
-    /// clients. A switchover and `--sync-replicas` allow a late reply, but only for a write that
-    /// the newer master holds.
+    /// clients.
     pub(crate) fn check_ack(&mut self, host: usize, run: RunId, write: WriteId) {
         let NewestLeadership { epoch, run_id: newest, .. } = self.invariants.newest_leadership;
         if self.config.quorum < 2 || run == newest || newest.is_none() {
             return;
         }
         let ordered = self.invariants.transfers.iter().any(|transfer| transfer.epoch == epoch);
-        let expected = ordered || self.config.sync_replicas > 0;
         let master = self.host_of_run(newest);
         let held = |at: usize| {
             self.history.is_prefix(self.history.dataset_after(write), self.hosts[at].redis.data)
         };
-        if expected && master.is_some_and(held) {
+        if self.excuses(Exception::LateReply, ordered && master.is_some_and(held)) {
             return;
         }
         self.record_violation("INV-38", host, || {
@@ -901,9 +987,10 @@ impl World {
         known: Option<WriteId>,
     ) {
         let read_data = self.history.dataset_after(write);
-        let known = known.filter(|it| !self.replaces(read_data, self.history.dataset_after(*it)));
-        if let Some(known) = known
-            .filter(|known| !self.history.is_prefix(self.history.dataset_after(*known), read_data))
+        let Some(known) = known else { return };
+        let known_data = self.history.dataset_after(known);
+        if !self.history.is_prefix(known_data, read_data)
+            && !self.excuses(Exception::ReplacedOnPurpose, self.replaces(read_data, known_data))
         {
             self.record_violation("INV-47", host, || {
                 format!("a read sees write {write} of {run_id:?}, but not write {known}")
@@ -987,9 +1074,12 @@ impl World {
             // they are still held.
             let lost =
                 (0..self.hosts.len()).any(|at| self.net.had_fault(now, host, at, 2 * MAX_HOLD));
+            let held_for = sidecar.held_since.map_or(0, |(_, since)| now - since);
             let longest = if lost { 2 * MAX_HOLD } else { MAX_HOLD };
-            let limit = longest + if throttled { 400 * MS } else { 0 };
-            if sidecar.held_since.is_some_and(|(_, since)| now - since > limit) {
+            if held_for > MAX_HOLD
+                && !self.excuses(Exception::ClientsWait, held_for <= longest)
+                && !self.excuses(Exception::CpuLimit, throttled && held_for <= longest + 400 * MS)
+            {
                 self.record_violation("INV-39", host, || {
                     "clients are held for longer than a second".into()
                 });
@@ -1033,8 +1123,9 @@ impl World {
         let (host, generation) = (request.host, request.generation);
         match self.hosts[host].sidecar.as_ref().filter(|sidecar| sidecar.generation == generation) {
             None => request.abandoned = true,
-            Some(sidecar) if sidecar.frozen || self.hosts[host].throttled => {
-                request.since += 200 * MS
+            Some(sidecar) if sidecar.frozen => request.since += 200 * MS,
+            Some(_) if self.hosts[host].throttled => {
+                request.since += Exception::CpuLimit.allows(200 * MS)
             }
             Some(_) if now - request.since > ADMIN_REQUEST_TIMEOUT => {
                 request.abandoned = true;

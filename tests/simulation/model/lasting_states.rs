@@ -205,7 +205,7 @@ impl Case {
         config.backlog_bytes = rng.pick(&[config.backlog_bytes, 4_000]);
         let mut world = World::new(config, size);
         world.hosts[rng.below(size)].witness = self.has_witness;
-        world.invariants.disabled = self.ablation.is_some();
+        world.invariants.has_wrong_election = self.ablation.is_some();
         world
     }
 

@@ -16,6 +16,7 @@
 //! keep both.
 
 pub mod clients;
+pub mod exceptions;
 pub mod faults;
 pub mod history;
 pub mod hosts;

@@ -27,6 +27,7 @@ use hive_operations::standby::{self, ImportState, Importer};
 use hive_operations::watcher::{WatchedServers, Watcher};
 use hive_operations::{Event, Node, Refusal};
 
+use crate::exceptions::Exception;
 use crate::history::{Dataset, WriteId};
 use crate::hosts::REDIS_PORT;
 use crate::redis::{FullSync, ReplicaLink};
@@ -480,11 +481,13 @@ impl World {
             self.start_writers();
         }
         // An empty hive waits for each backup that it has seen, so a person copies those of lost pods.
-        let (hosts, backups) = (self.own_hosts(), &mut self.operations.backups);
-        if let Some(host) = hosts.first() {
-            let lost = backups.iter().filter(|(owner, _)| !hosts.contains(owner));
-            let files: Vec<BackupFile> = lost.flat_map(|(_, files)| files.clone()).collect();
-            backups.entry(*host).or_default().extend(files);
+        let hosts = self.own_hosts();
+        let lost = self.operations.backups.iter().filter(|(owner, _)| !hosts.contains(owner));
+        let files: Vec<BackupFile> = lost.flat_map(|(_, files)| files.clone()).collect();
+        if let Some(host) = hosts.first()
+            && self.excuses(Exception::BackupAwaited, !files.is_empty())
+        {
+            self.operations.backups.entry(*host).or_default().extend(files);
         }
         self.operations.all.iter().for_each(Operation::cancel);
         if !self.run_until(90 * SEC, is_idle) && !self.invariants.is_violated() {
@@ -501,7 +504,7 @@ impl World {
         let mut servers = self.own_hosts();
         servers.retain(|host| !self.hosts[*host].witness);
         if let [host] = servers[..]
-            && self.hosts[host].redis.follows_loader()
+            && self.excuses(Exception::UnfinishedLoad, self.hosts[host].redis.follows_loader())
         {
             self.crash_redis(host);
             self.start_redis(host);
@@ -580,14 +583,14 @@ impl World {
     pub(crate) fn unserved_writes(&self, data: Dataset) -> Vec<WriteId> {
         let promoted_after = self.replacement(data).and_then(|(_, it)| it.promoted_after);
         let is_replaced = |write: &WriteId| {
-            Some(*write) < promoted_after && self.replaces(data, self.history.dataset_after(*write))
+            let is_earlier = self.replaces(data, self.history.dataset_after(*write));
+            self.excuses(Exception::ReplacedOnPurpose, Some(*write) < promoted_after && is_earlier)
         };
         self.history.lost_writes(data).filter(|write| !is_replaced(write)).collect()
     }
 
     /// INV-48: imported data has every write that the old server acknowledged, so that server has
-    /// accepted none since the cutover. With `--sync-replicas`, the final `data` also agrees with
-    /// all that persons were told.
+    /// accepted none since the cutover. The final `data` also agrees with all that persons were told.
     pub fn check_operations(&mut self, data: Dataset) {
         let (number, last) =
             self.replacement(data).map_or((0, None), |(n, it)| (n, Some(&it.operation)));
@@ -595,15 +598,25 @@ impl World {
         let lacks_old_writes = old.is_some_and(|old| {
             self.history.lineage(old) == self.history.lineage(data)
                 && !self.history.is_prefix(old, data)
-                && last.is_some_and(|it| !it.0.borrow().is_forced && !it.has_failed())
+                && last.is_some_and(|it| {
+                    !it.has_failed()
+                        && !self.excuses(Exception::ForcedCutover, it.0.borrow().is_forced)
+                })
         });
-        let is_durable = self.config.sync_replicas > 0 && !self.people.gave_up_writes;
+        let is_excused = |exception| {
+            self.excuses(exception, self.config.sync_replicas == 0)
+                || self.excuses(Exception::StartWithout, self.people.gave_up_writes)
+        };
         let later = &self.operations.replacements[number..];
         let error = if lacks_old_writes {
             "the hive has imported data that lacks writes of the old server"
-        } else if is_durable && later.iter().any(|it| it.operation.has_succeeded()) {
+        } else if later.iter().any(|it| it.operation.has_succeeded())
+            && !is_excused(Exception::RestoredCopyLost)
+        {
             "the hive lacks the data of an operation that succeeded"
-        } else if is_durable && last.is_some_and(Operation::has_failed) {
+        } else if last.is_some_and(Operation::has_failed)
+            && !is_excused(Exception::OnlyLoadedDataLeft)
+        {
             "the hive has the data of an operation that failed"
         } else {
             return;

@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use hive_election::AdminResult;
 use hive_status::problem::{Code, Problem};
 
+use crate::exceptions::Exception;
 use crate::history::{Dataset, WriteId};
+use crate::lasting_faults::MAX_OUTAGE;
 use crate::lasting_states::{Case, Mode};
 use crate::network::{PathState, Ports};
 use crate::outages::VOLUME_WAIT;
@@ -19,14 +21,11 @@ use crate::redis::{ReplicaLink, Server};
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
-/// `--redis-timeout` and three seconds.
-const FAILOVER: Micros = 10 * SEC;
-
 /// A load, a full sync and the rewrite that follows it, unless the Redis is a slow one.
-const FULL_SYNC: Micros = 2 * SEC;
+const FULL_SYNC: Micros = Exception::FullSyncTime.allows(2 * SEC);
 
 /// `--bootstrap-timeout`
-const BOOTSTRAP: Micros = 10 * SEC;
+const BOOTSTRAP: Micros = Exception::EmptyNodesWait.allows(10 * SEC);
 
 /// Writes must also work after this time, in which the timers for unusable nodes have expired.
 const HOLD: Micros = 12 * SEC;
@@ -116,12 +115,16 @@ impl Oracle {
         let (copies, on_volumes) = (self.copies(), self.on_volumes());
         fault(&mut self.world);
         self.observe();
-        // "Acknowledged writes survive the loss of any one pod. Its replacement must be in sync
-        // before the next loss." With `--sync-mode preferred`, the "writes are safe only when the
-        // other copy is back".
-        let config = &self.world.config;
-        if self.without_data.len() > config.sync_replicas as usize || config.sync_preferred {
-            let destroyed = self.writes_only_in(&copies, &self.copies());
+        let (world, destroyed) = (&self.world, self.writes_only_in(&copies, &self.copies()));
+        let is_too_many = self.without_data.len() > world.config.sync_replicas as usize;
+        let exception = match self.mode {
+            Mode::Available => Exception::LastWritesInCrash,
+            Mode::Durable | Mode::Persistent => Exception::TooManyLostCopies,
+        };
+        if !destroyed.is_empty()
+            && (world.excuses(exception, is_too_many)
+                || world.excuses(Exception::PreferredMode, world.config.sync_preferred))
+        {
             self.excused.extend(destroyed);
         }
         let now_on_volumes = self.on_volumes();
@@ -134,11 +137,8 @@ impl Oracle {
                 self.without_data.insert(host);
             } else if self.without_data.contains(&host) && self.has_data_again(host) {
                 self.without_data.remove(&host);
-                if self.mode == Mode::Available && self.world.is_master(host) {
-                    self.has_started_empty = true;
-                    // The invariants would take keys from an RDB file for a copy of the old data set.
-                    self.world.invariants.disabled |= self.world.hosts[host].redis.has_loaded_file;
-                }
+                self.has_started_empty |=
+                    self.mode == Mode::Available && self.world.is_master(host);
             }
         }
         if self.mode == Mode::Available {
@@ -146,8 +146,8 @@ impl Oracle {
         }
     }
 
-    /// "Both sides accept writes. When it heals, the writes of one side are discarded." A copy that
-    /// hangs, loads, or has no sidecar, is on another side than the master too.
+    /// Excuses the writes that only one of a master and another copy has, if the two have diverged:
+    /// in a split brain, or because the election could not use that copy.
     fn excuse_split(&mut self) {
         let world = &self.world;
         let next_write = world.history.next_write();
@@ -156,13 +156,16 @@ impl Oracle {
             for other in self.data_members() {
                 let (ours, theirs) =
                     (world.data(master), self.memory(other).unwrap_or(world.data(other)));
-                let is_apart = world.is_master(other)
-                    || world.hosts[other].redis.is_loading()
+                let is_left_out = world.hosts[other].redis.is_loading()
                     || !(self.is_sound(master) && self.is_sound(other))
                     || !world.net.is_stable(world.now, master, other, DETECTION);
                 let is_other_data = !world.history.is_prefix(theirs, ours)
                     || (self.has_started_empty && !theirs.is_empty() && other != master);
-                if is_apart && is_other_data && world.hosts[other].redis.alive {
+                if is_other_data
+                    && world.hosts[other].redis.alive
+                    && (world.excuses(Exception::SplitBrain, world.is_master(other))
+                        || world.excuses(Exception::LastWritesInCrash, is_left_out))
+                {
                     let only_one_side = [
                         self.writes_only_in(&[ours], &[theirs]),
                         self.writes_only_in(&[theirs], &[ours]),
@@ -203,9 +206,11 @@ impl Oracle {
             self.world.write_files(host);
             let volume = &self.world.hosts[host].volume;
             let rescued = volume.rescued.iter().rev().take(RESCUED_COPIES);
-            // Redis asks its master's address for a full sync by itself. Without its sidecar, only a
-            // right election protects it.
-            copies.extend(volume.unguarded.iter().filter(|_| self.has_planted_fault));
+            // Without its sidecar, only a right election protects a Redis.
+            let is_unguarded = self.has_planted_fault && !volume.unguarded.is_empty();
+            if self.world.excuses(Exception::UnguardedVolume, is_unguarded) {
+                copies.extend(&volume.unguarded);
+            }
             copies.extend(rescued.chain(&volume.kept).chain([&volume.files]));
         }
         copies
@@ -232,13 +237,11 @@ impl Oracle {
             && !self.world.is_awake(host)
             && described.is_some_and(|it| it != redis.replid && it != redis.replid2);
         is_volume_lost
-            || has_other_copy
+            || self.world.excuses(Exception::UnguardedFullSync, has_other_copy)
             || self.world.has_flushed(host)
             || (!volume_counts && self.memory(host).is_none())
     }
 
-    /// "Until a person chooses, a running hive continues without that volume, and a stopped one does
-    /// not start."
     fn has_two_data_sets(&self) -> bool {
         let files = self.world.hosts.iter().map(|host| host.volume.files);
         let mut lineages =
@@ -308,25 +311,28 @@ impl Oracle {
                 && group.iter().all(|one| group.iter().all(|other| self.is_linked(*one, *other)))
                 && self.is_enough(group)
         };
-        groups.filter(is_sufficient).max_by_key(Vec::len)
+        groups.filter(is_sufficient).max_by_key(Vec::len).filter(|_| !self.may_wait_for_person())
     }
 
-    /// The two states in which writes wait until a cut link is repaired (`docs/operate/volumes.md`):
-    /// "the master's disk fails while its node is cut off from a member", or "a former master returns
-    /// with writes that no other copy has, while the other members are cut off from each other".
+    /// Whether writes may wait for a person although the sound members are enough.
     fn may_wait_for_person(&self) -> bool {
         let (world, members) = (&self.world, self.data_members());
         let is_cut_off = |host: &usize| members.iter().any(|other| !self.is_linked(*host, *other));
-        members.iter().filter(|host| world.is_awake(**host)).any(|host| {
+        let waits_for_link = |host: &usize| {
             let (redis, others) =
                 (&world.hosts[*host].redis, || members.iter().filter(|it| *it != host));
             let has_own_writes = self.mode == Mode::Persistent
                 && redis.has_loaded_file
                 && !redis.is_complete()
                 && others().all(|it| !world.history.is_prefix(redis.data, world.data(*it)));
-            (world.is_master(*host) && self.has_disk_fault(*host) && is_cut_off(host))
-                || (has_own_writes && !is_cut_off(host) && others().any(is_cut_off))
-        })
+            let has_failed_disk = world.is_master(*host) && self.has_disk_fault(*host);
+            let is_beside_cut = !is_cut_off(host) && others().any(is_cut_off);
+            world.excuses(Exception::FailedDiskBesideCutLink, has_failed_disk && is_cut_off(host))
+                || world
+                    .excuses(Exception::FormerMasterBesideCutLink, has_own_writes && is_beside_cut)
+        };
+        world.excuses(Exception::TwoDataSets, self.has_two_data_sets())
+            || members.iter().filter(|host| world.is_awake(**host)).any(waits_for_link)
     }
 
     fn has_disk_fault(&self, host: usize) -> bool {
@@ -344,9 +350,10 @@ impl Oracle {
         let with_data = present.clone().filter(|host| !self.without_data.contains(host)).count();
         let (present, replicas) = (present.count(), config.sync_replicas as usize);
         match self.mode {
-            _ if self.has_two_data_sets() || self.may_wait_for_person() => false,
-            // "An empty Redis does not become master while another node might hold data."
-            _ if with_data == 0 => group.len() == self.world.hosts.len(),
+            _ if with_data == 0 => {
+                let is_partial = group.len() < self.world.hosts.len();
+                !self.world.excuses(Exception::EmptyNodesWait, is_partial)
+            }
             // "The last node that is left still serves."
             Mode::Available => true,
             // "It serves only while two of three nodes are there", or in general: a quorum, K copies
@@ -369,7 +376,7 @@ impl Oracle {
         // An election waits for a copy that is loading, if that may be the best one.
         let is_loading = hosts.iter().any(|it| it.redis.alive && it.redis.is_loading());
         if !is_loading && self.sufficient_group(is_fast).is_some_and(has_running_copy) {
-            return FAILOVER + FULL_SYNC;
+            return MAX_OUTAGE + FULL_SYNC;
         }
         // The master may have to load its volume before a replica can load its full sync.
         let loading = 2 * hosts.iter().filter_map(|host| host.slow_load).max().unwrap_or(0);
@@ -378,7 +385,7 @@ impl Oracle {
             Mode::Persistent => VOLUME_WAIT,
             Mode::Available | Mode::Durable => BOOTSTRAP,
         };
-        FAILOVER + FULL_SYNC + loading + wait
+        MAX_OUTAGE + FULL_SYNC + loading + wait
     }
 
     /// Whether a write succeeds in time: through every member of `group` if no link is cut, and
@@ -386,9 +393,10 @@ impl Oracle {
     fn await_write(&mut self, group: Option<&[usize]>, timeout: Micros) -> bool {
         let (since, hosts) = (self.world.now + INTERVAL, 0..self.world.hosts.len());
         let is_whole = hosts.clone().all(|one| hosts.clone().all(|it| self.is_linked(one, it)));
+        let group = group.filter(|_| !self.world.excuses(Exception::CutOffFromMaster, !is_whole));
         self.run_until(timeout, |world| {
             let has_written = |host: usize| world.hosts[host].last_ack_at > since;
-            match group.filter(|_| is_whole) {
+            match group {
                 Some(group) => group.iter().all(|host| has_written(*host)),
                 None => hosts.clone().any(has_written),
             }
@@ -601,7 +609,8 @@ impl Oracle {
         if let count @ 1.. = lost.iter().filter(is_promised).count() {
             return Err(format!("start-without loses more than status said: {count}, {warning}"));
         }
-        self.excused.extend(lost);
+        self.excused
+            .extend(lost.iter().filter(|_| self.world.excuses(Exception::StartWithout, true)));
         // The hive has continued without their data, and the other copies count only in its new epoch.
         self.without_data.extend(self.data_members());
         self.has_started_empty |= kept.is_none();
@@ -627,7 +636,6 @@ impl Oracle {
             (AdminResult::Conflict, _) => return Ok(false),
             (result, answer) => return Err(format!("start-without fails: {result:?}, {answer}")),
         }
-        // "The other data is rescued if its volume has room, and then overwritten."
         let is_full = discarded.iter().any(|host| self.world.hosts[*host].volume.is_full);
         let history = &self.world.history;
         let is_discarded = |write: &WriteId| {
@@ -635,7 +643,9 @@ impl Oracle {
                 .any(|it| history.lineage(*it) == history.lineage(history.dataset_after(*write)))
         };
         let writes: Vec<WriteId> = (0..history.next_write()).filter(is_discarded).collect();
-        self.erased.extend(writes.iter().filter(|_| is_full));
+        self.erased.extend(
+            writes.iter().filter(|_| self.world.excuses(Exception::NoRoomForRescue, is_full)),
+        );
         self.excused.extend(writes);
         self.without_data.extend(discarded);
         Ok(true)

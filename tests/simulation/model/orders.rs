@@ -348,7 +348,7 @@ impl World {
         self.log(host, || format!("an operator sends {order:?}"));
         // If this Redis loses its data because of the order, the checks must not blame the
         // election.
-        self.hosts[host].discardable_run = Some(self.hosts[host].redis.run_id);
+        self.allow_discarding(host, crate::exceptions::Exception::OrderByHand);
         let _ = self.apply_order(host, order);
         self.notify_redis_change(host, 20 * MS);
     }

@@ -2,7 +2,7 @@
 //! (INV-55), and that a node may stop if any node reports no obstacle for it (INV-56).
 //!
 //! A node learns of a fault only by a timeout. So a status may be false until the faults in force
-//! have stayed the same for as long as that timeout takes. Nothing else is excused.
+//! have stayed the same for as long as that timeout takes.
 
 use std::ops::AddAssign;
 
@@ -12,6 +12,7 @@ use hive_election::{
 use hive_status::hive_problems::{HiveRequirements, HiveSettings};
 use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
 
+use crate::exceptions::Exception;
 use crate::network::{PathState, Ports};
 use crate::redis::{MAX_REPLICA_LAG, ReplicaLink};
 use crate::rng::Rng;
@@ -26,20 +27,19 @@ const ROUND: Micros = 200 * MS;
 const REPORT_DELAY: Micros = 3 * ROUND;
 
 /// The status reports replies that wait for `--sync-replicas` only after this time.
-const CONFIRMATION_TIMEOUT: Micros = 2 * SEC;
+const CONFIRMATION_TIMEOUT: Micros = Exception::AwaitedConfirmation.allows(2 * SEC);
 
 /// How long a node relies on its last probe of a peer's Redis.
-const PROBE_VALIDITY: Micros = 5 * SEC;
+const PROBE_VALIDITY: Micros = Exception::StaleProbe.allows(5 * SEC);
 
 /// How long a volume may fail or stall before its node counts it as failing.
 const VOLUME_TIMEOUT: Micros = 4 * SEC;
 
 /// How long a stopping node may take to hand over and to exit, besides the time for its clients.
-const MAX_STOP_DURATION: Micros = 5 * SEC;
+const MAX_STOP_DURATION: Micros = Exception::DrainTime.allows(5 * SEC);
 
-/// How long after that exit a client of another node may wait for its next reply. A slow volume
-/// adds its time for two records.
-const MAX_WRITE_GAP: Micros = SEC;
+/// How long after that exit a client of another node may wait for its next reply.
+const MAX_WRITE_GAP: Micros = Exception::ClientsWait.allows(SEC);
 
 /// A planted bug: the status of every node lacks the obstacles that these functions select.
 #[derive(Clone, Copy, Debug, Default)]
@@ -179,7 +179,7 @@ impl World {
     /// How long every node may take to notice that another node or a Redis has fallen silent.
     fn silence_detection_time(&self) -> Micros {
         let timeouts = self.hosts.iter().map(|it| it.peer_timeout.as_micros() as Micros);
-        timeouts.max().unwrap_or_default() + REPORT_DELAY
+        Exception::RecentFault.allows(timeouts.max().unwrap_or_default() + REPORT_DELAY)
     }
 }
 
@@ -436,7 +436,8 @@ impl World {
             self.status.counts.master_stops.record(has_fault);
         }
         let slowest_volume = others.iter().map(|it| self.hosts[*it].volume.delay).max();
-        let max_gap = MAX_WRITE_GAP + 2 * slowest_volume.unwrap_or_default();
+        let max_gap =
+            MAX_WRITE_GAP + Exception::SlowDisk.allows(2 * slowest_volume.unwrap_or_default());
         let throttled = others.iter().filter(|it| self.hosts[**it].throttled).count();
         // A frame and its echo between two such nodes may take longer than a lease lasts.
         let may_lose_lease = self.config.quorum > 1 && throttled > 1;
@@ -473,7 +474,7 @@ impl World {
             Err("writes are lost")
         } else if master == host && !has_moved {
             Err("the master does not move")
-        } else if !writes_continue && !may_lose_lease {
+        } else if !writes_continue && !self.excuses(Exception::CpuLimit, may_lose_lease) {
             Err("writes stop")
         } else {
             Ok(())

@@ -6,6 +6,7 @@
 
 use hive_election::{Input, Record, RunId, VolumeInput, VolumeOrder, VolumeResult};
 
+use crate::exceptions::Exception;
 use crate::history::Dataset;
 use crate::redis::FullSync;
 use crate::rng::Rng;
@@ -154,21 +155,31 @@ impl World {
         }
     }
 
-    /// INV-52: acknowledged writes that a full sync would erase are rescued first. Of a stored
-    /// replica only its record is known, so its writes beyond that are exempt.
+    /// INV-52: acknowledged writes that a full sync would erase are rescued first.
     /// INV-53: no record remains that would describe the data of a restore or of another lineage.
     fn check_overwrite(&mut self, host: usize, sync: FullSync) {
         let (volume, redis) = (&self.hosts[host].volume, &self.hosts[host].redis);
         let lost = self.history.acked_missing_from(redis.data, sync.data);
         let is_abandoned = self.invariants.abandoned_loads.contains(&host);
-        let is_covered = match redis.is_complete() && !is_abandoned {
-            true => self.is_supervised(host, sync.from.0),
-            false => volume.record.as_ref().is_some_and(|record| record.was_master),
-        };
+        let is_running = redis.is_complete() && !is_abandoned;
+        let is_stored_replica =
+            !is_running && !volume.record.as_ref().is_some_and(|it| it.was_master);
         // A replica that cannot reach the new master stays with the old one, which rescues for both.
         let volumes = [volume, &self.hosts[sync.from.0].volume];
-        let mut attempts = volumes.iter().flat_map(|it| it.rescued.iter().chain(&it.unsaved));
-        if is_covered && lost > 0 && !attempts.any(|it| self.history.is_prefix(redis.data, *it)) {
+        let holds_data = |copy: &Dataset| self.history.is_prefix(redis.data, *copy);
+        let is_unsaved = volumes.iter().flat_map(|it| &it.unsaved).any(holds_data);
+        let is_everysec = self.config.persistence == Some(Fsync::EverySec);
+        if lost > 0
+            && !volumes.iter().flat_map(|it| &it.rescued).any(holds_data)
+            && !self.excuses(Exception::NoRoomForRescue, is_unsaved)
+            && !self.excuses(Exception::AbandonedLoad, is_stored_replica && is_abandoned)
+            && !self.excuses(
+                Exception::ReplacedOnPurpose,
+                is_stored_replica && self.replaces(sync.data, redis.data),
+            )
+            && !self.excuses(Exception::EverySec, is_stored_replica && is_everysec)
+            && !self.excuses(Exception::UnguardedVolume, is_running && !self.is_awake(host))
+        {
             return self.record_violation("INV-52", host, || format!("{lost} writes are erased"));
         }
         if redis.follows_loader() && volume.record.is_some() {

@@ -1,0 +1,345 @@
+//! Everything that the checkers tolerate although it breaks the statement of an invariant, each with
+//! the sentences of the user's manual that allow it.
+//!
+//! A checker names an exception with [`World::excuses`] where it would otherwise report a violation,
+//! or with [`Exception::allows`] where it waits for a limited time. An exception without a sentence
+//! is a fault that is still to be fixed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::Location;
+use std::sync::{LazyLock, Mutex};
+
+use crate::world::{Micros, World};
+
+const README: &str = "README.md";
+const COMPARISON: &str = "docs/start/should-i-use-it.md";
+const CONFIGURATION: &str = "docs/reference/configuration.md";
+const GUARANTEES: &str = "docs/reference/guarantees.md";
+const HOW_IT_WORKS: &str = "docs/how-it-works.md";
+const MAINTENANCE: &str = "docs/operate/maintenance.md";
+const MIGRATE: &str = "docs/operate/migrate.md";
+const PROBLEMS: &str = "docs/reference/problems.md";
+const PRODUCTION: &str = "docs/start/production.md";
+const REDIS: &str = "docs/reference/redis.md";
+const RESTORE: &str = "docs/operate/restore.md";
+const SESSIONS: &str = "docs/reference/sessions.md";
+const TRANSFERS: &str = "docs/reference/data-transfers.md";
+const TROUBLESHOOTING: &str = "docs/operate/troubleshooting.md";
+const UPGRADE: &str = "docs/operate/upgrade.md";
+const VOLUMES: &str = "docs/operate/volumes.md";
+
+macro_rules! exceptions {
+    ($($(#[$doc:meta])* $name:ident { $($page:ident: $sentence:literal,)* })*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Exception {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Exception {
+            pub const ALL: &[Exception] = &[$(Exception::$name,)*];
+
+            /// Each page of the manual that allows this exception, with its sentence.
+            pub fn sentences(self) -> &'static [(&'static str, &'static str)] {
+                match self {
+                    $(Exception::$name => &[$(($page, $sentence),)*],)*
+                }
+            }
+        }
+    };
+}
+
+exceptions! {
+    // What a node cannot know.
+
+    /// Nodes that do not reach each other act without each other's epochs, copies and routes.
+    Partition {
+        GUARANTEES: "A rollout or a DNS failure never makes two masters; only running nodes that \
+            cannot reach each other do.",
+    }
+    /// A fault has begun or ended, or a process has started, too recently for a node to know it.
+    RecentFault {
+        HOW_IT_WORKS: "A killed process is noticed at once, a silent machine after \
+            `--peer-timeout` (1 s).",
+        HOW_IT_WORKS: "new pods are seen up to a second late",
+    }
+    /// An epoch begins again, after the sidecar that led it has ended.
+    ForgottenEpoch {
+        COMPARISON: "| state | `sentinel.conf`, which must survive restarts | none on disk, unless \
+            the data is there too |",
+    }
+    /// An election takes place without a node whose sidecar is dead or frozen.
+    SilentNode {
+        CONFIGURATION: "A node that is silent for this long is considered dead",
+    }
+    /// An election takes place without a node that answers too late.
+    LateVote {
+        CONFIGURATION: "How long an election waits for answers of reachable nodes",
+    }
+    /// A Redis that hangs is left out of an election, and writes wait until it counts as dead.
+    HungRedis {
+        CONFIGURATION: "A Redis that accepts connections but does not answer for this long is \
+            considered dead",
+    }
+    /// A sidecar that is short of CPU time acts late, and may lose its lease.
+    CpuLimit {
+        PRODUCTION: "With a CPU limit it answers late, which causes needless failovers.",
+    }
+
+    // Lost writes.
+
+    /// A better copy is not elected, because its node could not get a quorum.
+    CopyWithoutQuorum {
+        GUARANTEES: "Without `--sync-replicas`, an election can also miss the last writes: those \
+            of a replica that hangs before it has the newest epoch, and those of a node that \
+            cannot reach a quorum.",
+    }
+    /// The writes of the side that loses a split brain are discarded.
+    SplitBrain {
+        GUARANTEES: "Its writes since the partition began are discarded, or saved as a [rescued \
+            copy](data-transfers.md#rescued-copies).",
+    }
+    /// A master that other nodes cannot reach is replaced, with the writes that only it has.
+    CutOffMaster {
+        GUARANTEES: "Without `--sync-replicas`, writes that a cut-off master acknowledged while \
+            its lease still ran are lost.",
+        PROBLEMS: "The node is not ready, and becomes master only if no other node can",
+    }
+    /// In the available mode, the master fails, and a copy that lacks its last writes is promoted.
+    LastWritesInCrash {
+        README: "A crash can lose the last writes, and a network partition can make two masters",
+    }
+    /// More than K copies are missing at a time, so the writes that only they had are lost.
+    TooManyLostCopies {
+        GUARANTEES: "So an acknowledged write survives while at most K copies are missing at a \
+            time, in partitions too.",
+    }
+    /// With `--sync-mode preferred`, the only copy of a write is lost.
+    PreferredMode {
+        GUARANTEES: "Its writes are safe only when the other copy is back.",
+    }
+    /// A young data set that only one node has held loses to a smaller one.
+    TentativeLineage {
+        GUARANTEES: "But data that one node began alone while listed nodes were silent loses to \
+            older data that two nodes have held.",
+    }
+    /// The only copy of a data set is not kept, because a larger data set will replace it.
+    LargerLineage {
+        GUARANTEES: "of two lineages (data sets that never were one) the one with more data wins",
+    }
+    /// Beside a node of the first release, terms and restores do not rank.
+    RankedByOffset {
+        PROBLEMS: "a node of an older version takes part: copies are compared by their offset alone",
+    }
+    /// A Redis begins a full sync by itself while its sidecar is dead or frozen.
+    UnguardedFullSync {
+        UPGRADE: "Redis asks for a full sync by itself, so a sidecar can prevent one only while it \
+            runs and its Redis answers. Otherwise that Redis may discard the data in its memory.",
+    }
+    /// A stopping node has waited in vain for another node to copy the last copy.
+    LastCopyTimeout {
+        TROUBLESHOOTING: "A node with the last copy stops anyway when no other copy has made \
+            progress for `--last-copy-timeout` (60 s), or when its grace period ends.",
+    }
+    /// Without `--persistence`, the hive has begun with an RDB file, and a better copy comes later.
+    StartedFromFile {
+        REDIS: "Servers that start later copy the data of the hive, and lose their own.",
+    }
+    /// The reply to a write that the new master has goes out after a switchover.
+    LateReply {
+        SESSIONS: "A switchover waits for outstanding replies for at most 50 ms. If a reply comes \
+            later, only its client waits for it.",
+    }
+
+    // What people do.
+
+    /// A restore or an import replaces the earlier data.
+    ReplacedOnPurpose {
+        RESTORE: "This replaces the data of all databases by a file from your machine.",
+        MIGRATE: "**Send no writes to the hive before the cutover has ended**, because the \
+            imported data replaces them.",
+    }
+    /// A Redis that has begun to load a restore or an import gives up the data that it has.
+    AbandonedLoad {
+        TRANSFERS: "| 3. Its Redis loads the file | continue | the replica copies the data of its \
+            master again |",
+        TRANSFERS: "while a replica imports, it holds no copy of the hive's own data",
+    }
+    /// The data of a restore or an import that has not succeeded loses to the earlier data.
+    UnfinishedOperation {
+        TRANSFERS: "If that takes longer than 30 s, or the replica's sidecar restarts before, the \
+            file replaces nothing",
+        MIGRATE: "| the importing node dies in the cutover, or before another node has its data | \
+            the hive keeps its own data.",
+    }
+    /// Without `--sync-replicas`, the only copy of restored or imported data is lost.
+    RestoredCopyLost {
+        TRANSFERS: "The old data returns only if the new master is lost before another node has \
+            copied the file.",
+    }
+    /// Without `--sync-replicas`, the data of a failed restore or import is all that is left.
+    OnlyLoadedDataLeft {
+        TRANSFERS: "With two nodes, the master has the only copy while the replica loads. If it \
+            dies then, the hive continues with the data of the file.",
+    }
+    /// A forced cutover lacks the last writes of the old server.
+    ForcedCutover {
+        MIGRATE: "| it is lost for good | the hive has all that had arrived | make sure that it is \
+            stopped, then `import cutover --force` |",
+    }
+    /// A person has changed the role of a Redis, which then loses its data.
+    OrderByHand {
+        MAINTENANCE: "Otherwise redis-hive reverts your change or elects a new leader.",
+    }
+    /// A person has given up the writes of some members.
+    StartWithout {
+        VOLUMES: "That needs a quorum, and loses the writes that only this member had",
+    }
+
+    // Volumes.
+
+    /// A volume is overwritten although there was no room to rescue its files.
+    NoRoomForRescue {
+        PROBLEMS: "The other data is rescued if its volume has room, and then overwritten",
+    }
+    /// With `everysec`, the last writes in the files of a replica are not rescued after an outage.
+    EverySec {
+        VOLUMES: "Use `appendfsync everysec` if you can lose two seconds of acknowledged writes in \
+            a total outage.",
+    }
+    /// A write waits for a slow volume: for the record that is under way, and then for its own.
+    SlowDisk {
+        PROBLEMS: "with `always` every write is this slow",
+    }
+
+    // Writes that wait for a time.
+
+    /// Clients wait while the master changes.
+    ClientsWait {
+        SESSIONS: "While there is no master, requests wait for at most `--hold-timeout` (10 s).",
+    }
+    /// A write that waits for its confirmation has not failed yet.
+    AwaitedConfirmation {
+        PROBLEMS: "clients get `-UNCONFIRMED` after `--hold-timeout`",
+    }
+    /// An election, and a command that needs one, take some seconds.
+    ElectionTime {
+        TROUBLESHOOTING: "If that lasts longer than a few seconds, follow the advice of `status`.",
+    }
+    /// Writes wait until Redis has loaded its volume, and replicas have finished a full sync.
+    FullSyncTime {
+        VOLUMES: "With `--sync-replicas`, writes resume when that many replicas [have copied \
+            it](../../benches/README.md#volumes).",
+    }
+    /// Empty nodes wait for nodes that may have data.
+    EmptyNodesWait {
+        CONFIGURATION: "How long an empty node waits for a listed node that does not answer, \
+            before it may lead",
+        PROBLEMS: "an empty Redis does not become master while another node might hold data",
+    }
+    /// After an outage, a quorum of volumes waits for the other members.
+    VolumeWait {
+        GUARANTEES: "If none has kept running, the hive first waits 30 s for the others, and while \
+            one of them loads.",
+    }
+    /// A stopping node still serves its clients.
+    DrainTime {
+        UPGRADE: "It also accepts clients for 5 s more, so that the Services can catch up.",
+        CONFIGURATION: "How long a stopping node serves its clients at most",
+    }
+
+    // Writes that wait for a person.
+
+    /// The volumes hold different data sets.
+    TwoDataSets {
+        PROBLEMS: "Until a person chooses, a running hive continues without that volume, and a \
+            stopped one does not start",
+    }
+    /// No volume shows how recent its data is.
+    VolumesWithoutRecord {
+        VOLUMES: "If several volumes have data and none has a record, name all but the newest to \
+            `start-without`.",
+    }
+    /// The disk of the master fails beside a cut link.
+    FailedDiskBesideCutLink {
+        VOLUMES: "| the master's disk fails while its node is cut off from a member | with \
+            `--sync-replicas`, too few copies may be left to begin a new epoch. The master then \
+            keeps its role, and writes wait |",
+    }
+    /// A former master returns beside a cut link.
+    FormerMasterBesideCutLink {
+        VOLUMES: "| a former master returns with writes that no other copy has, while the other \
+            members are cut off from each other | its volume is rescued, and counts only in a new \
+            epoch. With `--sync-replicas`, writes may wait |",
+    }
+    /// The clients of a node that is cut off from the master cannot write.
+    CutOffFromMaster {
+        PROBLEMS: "A master that hangs is replaced after `--redis-timeout`, but not during a \
+            script or a pause, and not if only this node is cut off from it",
+    }
+    /// The only Redis that is left has the keys of a load that did not finish. `status` asks for its
+    /// restart.
+    UnfinishedLoad {
+        TROUBLESHOOTING: "If that lasts longer than a few seconds, follow the advice of `status`.",
+    }
+    /// An empty hive waits for a backup that it has seen, although the pod with that file is gone.
+    BackupAwaited {
+        PROBLEMS: "clients wait, because an older backup lacks writes",
+    }
+
+    // Faults that are still to be fixed.
+
+    /// A Redis copies a stranger's Redis that has got the address of its master, while its sidecar is
+    /// dead or frozen.
+    StrangerCopied {}
+    /// When that sidecar returns, the hive takes the stranger's data for its own, or even the
+    /// stranger's Redis for its master.
+    StrangerAdopted {}
+    /// A full sync that Redis begins without its sidecar replaces files that were not rescued.
+    UnguardedVolume {}
+    /// A node is reported as safe to stop for 5 s after a path to a Redis was cut.
+    StaleProbe {}
+}
+
+/// The seeds in which each exception has applied at each place, in all runs of this process.
+type Uses = BTreeMap<(Exception, &'static Location<'static>), BTreeSet<u64>>;
+
+static USES: Mutex<Uses> = Mutex::new(BTreeMap::new());
+
+/// The name of an exception that excuses nothing, so that `replay` shows what it would excuse.
+static REFUSED: LazyLock<Option<Exception>> = LazyLock::new(|| {
+    let name = std::env::var("HIVE_SIM_WITHOUT").ok()?;
+    let found = Exception::ALL.iter().find(|it| format!("{it:?}") == name);
+    Some(*found.expect("HIVE_SIM_WITHOUT names an exception"))
+});
+
+impl Exception {
+    /// Marks `time` as a time for which a checker waits because of this exception.
+    pub(crate) const fn allows(self, time: Micros) -> Micros {
+        time
+    }
+}
+
+impl World {
+    /// Returns whether `exception` applies, and counts that. A checker calls this only where it would
+    /// otherwise report a violation or demand more, so an exception that is never counted is not needed.
+    #[track_caller]
+    pub(crate) fn excuses(&self, exception: Exception, applies: bool) -> bool {
+        let applies = applies && *REFUSED != Some(exception);
+        if applies {
+            let mut uses = USES.lock().expect("no thread panics while it counts");
+            uses.entry((exception, Location::caller())).or_default().insert(self.config.seed);
+        }
+        applies
+    }
+}
+
+/// One line for each place at which an exception has applied so far, with its first seeds.
+pub fn describe_uses() -> String {
+    let uses = USES.lock().expect("no thread panics while it counts");
+    let lines = uses.iter().map(|((exception, place), seeds)| {
+        let (count, first) = (seeds.len(), seeds.iter().take(4).collect::<Vec<_>>());
+        let (file, line) = (place.file().rsplit('/').next().unwrap_or_default(), place.line());
+        format!("{exception:?} at {file}:{line}: {count} seeds, first {first:?}\n")
+    });
+    lines.collect()
+}
