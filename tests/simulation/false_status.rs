@@ -4,11 +4,12 @@
 use hive_election::{AdminRequest, StopObstacle, WriteObstacle};
 use hive_simulation::network::PathState;
 use hive_simulation::rng::Rng;
-use hive_simulation::scenario::{A, B, C, default_config};
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::seeded_run::{FaultPlan, run_catching_panics, sweep};
 use hive_simulation::status::HiddenObstacles;
-use hive_simulation::world::{SEC, SimConfig, World};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
+use crate::executions::volumes::durable_volumes;
 use crate::executions::{leader_first, one_sync_replica, two_sync_replicas};
 
 const fn hide_of_writes(is_hidden: fn(&WriteObstacle) -> bool) -> HiddenObstacles {
@@ -88,6 +89,44 @@ fn a_node_must_report_replies_that_no_replica_confirms() {
         w.stall_stream(one);
         w.stall_stream(other);
         w.run_for(4 * SEC);
+    });
+}
+
+/// Ten times, makes the master's volume slow just before clients begin to write, and runs `body`
+/// with that master. Each fault begins at a periodic check, so `body` knows when the next ones run.
+fn repeat_with_slow_volume(w: &mut World, body: fn(&mut World, usize)) {
+    (w.config.write_interval, w.config.sync_reads) = (60 * MS, true);
+    w.start_sync_hive();
+    for _ in 0..10 {
+        w.run_for(SEC - w.now % SEC - MS);
+        let [leader, ..] = leader_first(w, [A, B, C]);
+        w.hosts[leader].volume.delay = 1_950 * MS;
+        w.start_writers();
+        body(w, leader);
+        w.stop_writers();
+        w.hosts[leader].volume.delay = 8 * MS;
+        w.run_for(4 * SEC);
+    }
+}
+
+/// The first record may confirm a marker that releases no reply. The status then counts the wait
+/// anew, and the writes succeed with the second record.
+#[test]
+fn writes_that_wait_for_two_slow_records_do_not_make_the_status_false() {
+    run_scenario(3, durable_volumes, |w| repeat_with_slow_volume(w, |w, _| w.run_for(4 * SEC)));
+}
+
+/// The switchover ends the wait of the replies just before a periodic check, and the clients have
+/// not written again yet.
+#[test]
+fn writes_that_wait_until_a_switchover_do_not_make_the_status_false() {
+    run_scenario(3, durable_volumes, |w| {
+        repeat_with_slow_volume(w, |w, leader| {
+            w.run_for(1_765 * MS);
+            w.stop_sidecar(leader);
+            w.expect(10 * SEC, "the sidecar exits", |w| w.hosts[leader].sidecar.is_none());
+            w.start_sidecar(leader);
+        });
     });
 }
 

@@ -83,6 +83,8 @@ struct WriteTracker {
     writable_since: Option<Micros>,
     /// When this host last added to [`StatusCounts::writes`].
     counted_at: Micros,
+    /// When replies were last seen waiting for a confirmation.
+    waited_at: Micros,
 }
 
 /// A fault that is in force, with the hosts that have it.
@@ -205,16 +207,26 @@ impl World {
     /// The node has reported since `since` that writes work, and no fault has begun or ended.
     fn check_writes_work(&mut self, host: usize, since: Micros) {
         let (now, mut excused) = (self.now, self.silence_detection_time());
+        let failing_since = since.max(self.hosts[host].last_ack_at);
+        let slowest_volume = self.hosts.iter().map(|it| it.volume.delay).max().unwrap_or_default();
         let is_waiting = self.running_sidecar(host).sync_proxy.unconfirmed_for(now).is_some();
         let tracker = &mut self.status.hosts[host];
         if is_waiting {
-            excused = excused.max(CONFIRMATION_TIMEOUT + REPORT_DELAY);
+            tracker.waited_at = now;
+        }
+        // The time in which replies have waited stays excused when a new master ends that wait.
+        if tracker.waited_at >= failing_since {
+            // The record that is under way may confirm only earlier markers. The status then counts
+            // the wait anew, while the writes wait for the next record.
+            let has_records = self.config.persistence == Some(Fsync::Always);
+            let record = Exception::SlowDisk.allows(if has_records { slowest_volume } else { 0 });
+            excused = excused.max(record + CONFIRMATION_TIMEOUT + REPORT_DELAY);
         }
         if now - since.max(tracker.counted_at) >= excused {
             tracker.counted_at = now;
             self.status.counts.writes.record(!self.status.faults.is_empty());
         }
-        let failing_for = now - since.max(self.hosts[host].last_ack_at);
+        let failing_for = now - failing_since;
         let longest_client_pause = self.config.write_interval * 3 / 2;
         if failing_for >= excused + longest_client_pause {
             let (faults, snapshot) = (self.status.faults.clone(), self.describe_hosts());
