@@ -84,6 +84,12 @@ fn a_wrong_election_erases_no_volume() {
     assert_search_passes("wrong-election", 2_000);
 }
 
+/// A replica that was just promoted overwrites a better copy between two looks of the oracle.
+#[test]
+fn the_oracle_sees_a_copy_that_is_overwritten_at_once() {
+    assert_eq!(Case::random(Mode::Available, 1_798_708_423).run(false).violation, None);
+}
+
 #[test]
 #[ignore = "a tool: the message of a failed search has the command"]
 fn show_state() {

@@ -483,3 +483,23 @@ fn an_acting_leader_lets_the_only_other_copy_finish_its_full_sync() {
         assert_serves_without_loss(w, acting, 45);
     });
 }
+
+/// Without a quorum, the only sidecar that is left elects its own copy. The better copy has had no
+/// sidecar, so it has an older term when its sidecar returns. The hive must report that loss.
+#[test]
+fn a_replica_that_has_hung_is_promoted_beside_a_better_copy_without_a_sidecar() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.freeze_redis(B, 1_000 * SEC);
+        [A, C].into_iter().for_each(|host| w.crash_sidecar(host));
+        w.start_writer(B);
+        w.run_for(5 * SEC);
+        let kept = w.data(B);
+        w.crash_redis(A);
+        w.thaw_redis(B);
+        [A, C].into_iter().for_each(|host| w.start_node(host));
+        w.assert_converges_to(5 * SEC, kept);
+        let is_reported = w.running_sidecar(B).reported_lost_bytes.is_some_and(|bytes| bytes > 0);
+        assert!(w.history.lost(w.data(B)) == 0 || is_reported, "writes are lost without a report");
+    });
+}

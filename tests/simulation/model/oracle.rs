@@ -100,13 +100,30 @@ impl Oracle {
     pub fn run_until(&mut self, timeout: Micros, condition: impl Fn(&World) -> bool) -> bool {
         let end = self.world.now + timeout;
         while !self.world.invariants.is_violated() {
-            let is_met = self.world.run_until(INTERVAL.min(end - self.world.now), &condition);
+            let is_met = self.run_interval(end.min(self.world.now + INTERVAL), &condition);
             self.observe();
             if is_met || self.world.now >= end {
                 return is_met;
             }
         }
         false
+    }
+
+    /// Runs until `end`, and compares the copies whenever a node begins to lead. A new master may
+    /// overwrite a copy that it has left out within milliseconds.
+    fn run_interval(&mut self, end: Micros, condition: &impl Fn(&World) -> bool) -> bool {
+        loop {
+            let (leaderships, mut is_met) = (self.world.leaderships_started(), false);
+            let has_stopped = self.world.run_until(end - self.world.now, |world| {
+                is_met = condition(world);
+                is_met
+                    || (self.mode == Mode::Available && world.leaderships_started() > leaderships)
+            });
+            if is_met || !has_stopped {
+                return is_met;
+            }
+            self.excuse_split();
+        }
     }
 
     /// Lets a fault strike, and notes what it has destroyed.
