@@ -32,9 +32,6 @@ const CONFIRMATION_TIMEOUT: Micros = Exception::AwaitedConfirmation.allows(2 * S
 /// How long a node relies on its last probe of a peer's Redis.
 const PROBE_VALIDITY: Micros = Exception::StaleProbe.allows(5 * SEC);
 
-/// How long a volume may fail or stall before its node counts it as failing.
-const VOLUME_TIMEOUT: Micros = 4 * SEC;
-
 /// How long a stopping node may take to hand over and to exit, besides the time for its clients.
 const MAX_STOP_DURATION: Micros = Exception::DrainTime.allows(5 * SEC);
 
@@ -399,12 +396,9 @@ impl World {
 
     /// How long every node may take to learn of the faults in force.
     fn fault_detection_time(&self) -> Micros {
-        let times = self.status.faults.iter().map(|fault| match fault {
-            ActiveFault::RedisPath(..) => PROBE_VALIDITY + REPORT_DELAY,
-            ActiveFault::FailingVolume(_) => VOLUME_TIMEOUT + REPORT_DELAY,
-            _ => 0,
-        });
-        times.fold(self.silence_detection_time(), Micros::max)
+        let has_cut = self.status.faults.iter().any(|it| matches!(it, ActiveFault::RedisPath(..)));
+        let probe_time = if has_cut { PROBE_VALIDITY + REPORT_DELAY } else { 0 };
+        self.silence_detection_time().max(probe_time)
     }
 
     fn stop_advice(&self) -> Vec<StopAdvice> {
