@@ -84,10 +84,13 @@ fn a_wrong_election_erases_no_volume() {
     assert_search_passes("wrong-election", 2_000);
 }
 
-/// A replica that was just promoted overwrites a better copy between two looks of the oracle.
+/// In the first case, a new master overwrites a better copy between two looks of the oracle. In the
+/// second, a data set that began with an RDB file loses to the one from which that file was saved.
 #[test]
-fn the_oracle_sees_a_copy_that_is_overwritten_at_once() {
-    assert_eq!(Case::random(Mode::Available, 1_798_708_423).run(false).violation, None);
+fn cases_that_the_checks_once_misjudged_pass() {
+    for seed in [1_798_708_423, 1_283] {
+        assert_eq!(Case::random(Mode::Available, seed).run(false).violation, None, "seed {seed}");
+    }
 }
 
 #[test]

@@ -140,9 +140,11 @@ exceptions! {
         TROUBLESHOOTING: "A node with the last copy stops anyway when no other copy has made \
             progress for `--last-copy-timeout` (60 s), or when its grace period ends.",
     }
-    /// Without `--persistence`, the hive has begun with an RDB file, and a better copy comes later.
+    /// Without `--persistence`, a node has begun with an RDB file. That is another data set than
+    /// the copies from which the file was saved, so either one may lose.
     StartedFromFile {
         REDIS: "Servers that start later copy the data of the hive, and lose their own.",
+        GUARANTEES: "of two lineages (data sets that never were one) the one with more data wins",
     }
     /// The reply to a write that the new master has goes out after a switchover.
     LateReply {

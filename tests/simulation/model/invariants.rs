@@ -91,6 +91,9 @@ pub struct Invariants {
     /// The data of each host at its last promotion, with the newest term among the copies that this
     /// data contained then. A full sync replaces those copies, but not what the data is worth.
     promoted_terms: BTreeMap<usize, (Dataset, Term)>,
+    /// The data of each RDB file that was promoted without `--persistence`. For the election it
+    /// begins a new lineage, while the history of writes has it in the old one.
+    promoted_files: Vec<Dataset>,
     /// The hosts with a foreign Redis that a Redis has copied while its sidecar could not act.
     copied_strangers: BTreeSet<usize>,
     two_masters_since: Option<Micros>,
@@ -475,6 +478,9 @@ impl World {
         }
         let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
         if promotable && matches!(order, RedisOrder::Promote { .. }) {
+            if self.config.persistence.is_none() && !redis.is_complete() && !redis.data.is_empty() {
+                self.invariants.promoted_files.push(redis.data);
+            }
             self.record_promoted_data(host);
             let data = self.data(host);
             let contained = self.contained_term(data).map(|term| (host, (data, term)));
@@ -744,6 +750,9 @@ impl World {
                 .discarded
                 .iter()
                 .any(|it| self.history.is_prefix(self.data(host), *it));
+        let is_continued = |file: &Dataset| {
+            [self.data(host), sync.data].iter().any(|data| self.history.is_prefix(*file, *data))
+        };
         self.ranks_first(host, (term, sync.offset))
             && !self.excuses_discarding(host)
             && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(host, sync.offset))
@@ -751,7 +760,7 @@ impl World {
             && !self.excuses(Exception::SplitBrain, is_on_losing_side)
             && !self.excuses(
                 Exception::StartedFromFile,
-                self.config.persistence.is_none() && self.hosts[source].redis.has_loaded_file,
+                self.invariants.promoted_files.iter().any(is_continued),
             )
     }
 
