@@ -25,7 +25,11 @@ impl Facts {
             && copy_state(&info) == CopyState::Complete
         {
             let stored = self.stored_copy(&info).map(|copy| copy.term);
-            self.local.raise_term(stored.or_else(|| self.term_before_restore(&info)));
+            // If the metadata describes other data, Redis has copied whatever ran at the address of
+            // its master while no sidecar watched. That may have been a stranger (rule 2.10).
+            let is_replaced = self.local_metadata().is_some_and(|it| it.copy.is_some());
+            let unknown = || is_replaced.then(Term::default).or(self.term_before_restore(&info));
+            self.local.raise_term(stored.or_else(unknown));
         }
         let Some(leadership) = self.leadership() else { return };
         let master_term = self.term_of(leadership.master.run_id);

@@ -98,6 +98,13 @@ fn as_surviving_master(
     }
     let lineage = facts.lineage_of(info);
     let copy = facts.copy_from_info(*info, Some(lineage));
+    // A Redis that only copies of the lowest term vouch for may be a stranger that they have copied.
+    let related = facts.copies().filter(|it| it.info.shares_replid(info));
+    let is_lowest = related.map(|it| it.term == Some(Default::default())).min() == Some(true);
+    let is_known = facts.known_masters().any(|(master, _)| master.run_id == info.run_id);
+    if copy.term.is_none() && is_lowest && !is_known {
+        return None;
+    }
     if best_copy.is_some_and(|best| ranking::order(facts).compare(&best, &copy).is_gt()) {
         return None;
     }

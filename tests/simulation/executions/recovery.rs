@@ -1,15 +1,17 @@
 //! States in which the parts of members have failed separately, and stay so. The search over lasting
 //! states has found them; each test is the shortest way into one.
 
-use hive_election::RedisOrder;
+use hive_election::{AdminRequest, RedisOrder};
+use hive_simulation::hosts::{ForeignRedis, host_ip};
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{SEC, SimConfig, World};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 use hive_status::problem::Code;
 
 use super::volumes::{durable_volumes, start};
+use super::{leader_first, one_sync_replica};
 
 /// Fails unless a write through this host succeeds in time, and the master has all earlier ones.
 fn assert_serves_without_loss(w: &mut World, host: usize, seconds: u64) {
@@ -131,9 +133,9 @@ fn a_new_redis_gets_no_record_of_the_old_one() {
 /// take over without an election.
 #[test]
 fn the_leader_hands_over_to_the_replica_that_reaches_its_redis() {
-    run_scenario(3, super::one_sync_replica, |w| {
+    run_scenario(3, one_sync_replica, |w| {
         w.start_sync_hive();
-        let [master, cut_off, in_sync] = super::leader_first(w, [A, B, C]);
+        let [master, cut_off, in_sync] = leader_first(w, [A, B, C]);
         let vote_requests = w.invariants.vote_requests;
         w.start_writer(master);
         w.block_redis_port(cut_off, master, PathState::Dropped);
@@ -502,4 +504,39 @@ fn a_replica_that_has_hung_is_promoted_beside_a_better_copy_without_a_sidecar() 
         let is_reported = w.running_sidecar(B).reported_lost_bytes.is_some_and(|bytes| bytes > 0);
         assert!(w.history.lost(w.data(B)) == 0 || is_reported, "writes are lost without a report");
     });
+}
+
+/// A replica without a sidecar stays with a former master, and copies the stranger that gets its
+/// address. That is one lost copy, which must not win when the sidecar returns.
+#[test]
+fn a_copy_of_a_stranger_loses_when_its_sidecar_returns() {
+    for configure in [default_config, one_sync_replica, durable_volumes] {
+        run_scenario(3, configure, |w| {
+            w.start_all(50 * MS);
+            w.expect(30 * SEC, "all follow", World::copies_equal);
+            w.run_for(3 * SEC);
+            let [former, other, unguarded] = leader_first(w, [A, B, C]);
+            w.write_some(former, 60);
+            w.crash_sidecar(unguarded);
+            w.run_for(2 * SEC);
+            w.admin_request(former, AdminRequest::Switchover { to: None });
+            w.expect(5 * SEC, "the master moves", |w| w.leads(other));
+            w.run_for(SEC);
+            let ip = w.hosts[former].ip;
+            w.crash_node(former);
+            w.move_to(former, host_ip(100, former));
+            w.start_node(former);
+            let stranger = w.add_foreign_redis(ip, ForeignRedis::Accepts);
+            w.expect(5 * SEC, "it copies the stranger", |w| w.data(unguarded) == w.data(stranger));
+            w.run_for(SEC);
+            if w.rng.chance(1, 2) {
+                w.crash_sidecar(other);
+            }
+            w.start_node(unguarded);
+            w.run_for(3 * SEC);
+            w.start_node(other);
+            w.run_for(5 * SEC);
+            w.assert_converges_without_loss(20 * SEC);
+        });
+    }
 }
