@@ -86,16 +86,30 @@ impl CopyRanking {
         if class != CopyClass::Known {
             let (keys, offset) =
                 if class == CopyClass::Empty { disk_position(copies, copy) } else { (0, 0) };
-            return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
+            return CopyRank {
+                class,
+                weight: (keys, 0),
+                offset: (offset, 0),
+                ..CopyRank::default()
+            };
         }
         let (term, last_write) = (effective_term(copies, copy), self.last_write);
         let superseded = term.is_restored_from(last_write) && term.epoch < last_write.epoch;
+        // With `--sync-replicas`, what a copy has written after it left the stream of that term must not
+        // outweigh a confirmed write in that stream.
+        let is_of_term =
+            |it: &DataCopy| it.info.replid == copy.info.replid && it.term >= Some(term);
+        let has_left = last_write != Term::default()
+            && copy.term.is_some_and(|own| own < term)
+            && !copies.iter().any(is_of_term);
+        let offset_in_term =
+            if has_left { copy.info.second_offset.saturating_sub(1) } else { copy.offset };
         let mut rank = CopyRank {
             class,
             superseded: Reverse(superseded),
             data_version: term.data_version,
             term,
-            offset: copy.offset,
+            offset: (offset_in_term, copy.offset),
             running: copy.stored.is_none(),
             stored: copy.stored,
             complete: copy.is_complete(),
@@ -155,7 +169,8 @@ pub(crate) struct CopyRank {
     holders: u32,
     /// The latest epoch in which the copy was in sync with another copy.
     term: Term,
-    offset: u64,
+    /// How far the copy is in the stream of that term, and then how far it is in all.
+    offset: (u64, u64),
     /// A running copy ranks above one that Redis has only loaded from its volume.
     running: bool,
     stored: Option<StoredRank>,
@@ -712,6 +727,18 @@ mod tests {
         let ranking = CopyRanking::new(vec![master, replica], Current);
         assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);
         assert_eq!(ranking.effective_term(&master), Term::from_number(2));
+    }
+
+    /// The third copy has a confirmed write at offset 9, which the fork lacks.
+    #[test]
+    fn a_fork_ranks_in_a_borrowed_term_only_up_to_where_it_left() {
+        let (mut fork, lagging, confirmer) =
+            (copy(1, 2, 3, 50), copy(2, 1, 6, 8), copy(3, 1, 6, 9));
+        (fork.info.replid2, fork.info.second_offset) = (lagging.info.replid, 9);
+        let ranking = CopyRanking::new(vec![fork, lagging, confirmer], Current);
+        let ranking = CopyRanking { last_write: Term::from_number(6), ..ranking };
+        assert_eq!(ranking.compare(&confirmer, &fork), Ordering::Greater);
+        assert_eq!(ranking.compare(&fork, &lagging), Ordering::Greater);
     }
 
     /// A replica that loads another lineage still reports its old replication id. If that id
