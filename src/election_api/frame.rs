@@ -532,7 +532,8 @@ pub struct MarkerAck {
     pub number: u64,
     /// Set only by the master's own node: how many other copies a write needs.
     pub required_copies: Option<u32>,
-    /// The members for which `required_copies` was lowered, because they have lost their copies
-    /// (`--sync-mode preferred`). Since protocol 1.12; empty from an older node.
+    /// The members whose acknowledgements do not count: `required_copies` was lowered because they
+    /// have lost their copies (`--sync-mode preferred`), or some member does not list them.
+    /// Since protocol 1.12; empty from an older node.
     pub lost_members: Vec<String>,
 }

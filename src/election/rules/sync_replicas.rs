@@ -137,7 +137,10 @@ impl SyncReplicas {
         };
         let is_lowered = required_copies.is_some_and(|it| it < self.required_copies);
         let lost = self.lost_members(facts, epoch).filter(|_| is_lowered);
-        let lost_members = lost.map(String::from).collect();
+        // A member that is being removed may not hear the members that no longer list it.
+        let is_unlisted = |name: &&str| required_copies.is_some() && !is_listed_by_all(facts, name);
+        let unlisted = facts.other_data_members().filter(is_unlisted);
+        let lost_members = lost.chain(unlisted).map(String::from).collect();
         Some(MarkerAck { to: incarnation, epoch, number, required_copies, lost_members })
     }
 
@@ -978,8 +981,8 @@ impl MarkerAcks {
         }
         let all = self.members.iter().filter(|(_, it)| it.epoch == epoch);
         let (_, master) = all.clone().find(|(_, it)| it.required_copies.is_some())?;
-        // The master waits for fewer copies because these members have lost theirs. What they had
-        // acknowledged before must not stand in for a member that still has to confirm.
+        // These members have lost their copies, or are being removed. What they acknowledge must not
+        // stand in for a member that still has to confirm.
         let others = all.filter(|(name, it)| {
             it.required_copies.is_none() && !master.lost_members.contains(name)
         });

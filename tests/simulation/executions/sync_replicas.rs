@@ -859,3 +859,23 @@ fn a_replica_that_is_promoted_by_hand_right_after_its_full_sync_ranks_where_it_l
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// D is being removed, and does not hear the only member that has the new list. If its confirmations
+/// counted, the two other replicas could later elect a master without these writes.
+#[test]
+fn a_member_that_is_being_removed_confirms_nothing_even_if_it_misses_the_new_list() {
+    let four_members = |config: &mut SimConfig| {
+        (config.members, config.quorum, config.sync_replicas) = (4, 3, 1);
+    };
+    run_scenario(4, four_members, |w| {
+        w.hosts[D].priority = 0;
+        w.start_sync_hive();
+        let [leader, changed, other] = leader_first(w, [A, B, C]);
+        w.partition(changed, D, Ports::Peer);
+        w.restart_with(changed, 2, 3);
+        w.run_for(3 * SEC);
+        assert!(w.await_write(leader, SEC));
+        [changed, other].into_iter().for_each(|host| w.stall_stream(host));
+        assert!(!w.await_write(leader, 500 * MS), "only D has confirmed this write");
+    });
+}
