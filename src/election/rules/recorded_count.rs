@@ -7,8 +7,9 @@
 use crate::facts::Facts;
 use crate::{Epoch, LineageId};
 
-/// Without a leader, a record allows this many epochs in advance. A disk may be slower than a vote may
-/// take, and the attempts that fail meanwhile use about 20 epochs a second for each member.
+/// Without a leader, or under one that is stopping, a record allows this many epochs in advance. A disk
+/// may be slower than a vote or a switchover may take, and the attempts that fail meanwhile use about
+/// 20 epochs a second for each member.
 const EPOCH_RESERVE: u64 = 1000;
 
 /// Whether the settings of this node and of all that it hears let a stored copy count.
@@ -25,8 +26,11 @@ fn is_allowed(facts: &Facts) -> bool {
 pub(crate) fn wanted_epoch(facts: &Facts) -> Option<Epoch> {
     let highest = facts.epochs.highest();
     let hears_of_leader = facts.heartbeats().any(|(_, _, it)| it.following.is_some());
+    let is_leader_stopping = facts
+        .leadership()
+        .is_some_and(|it| facts.heartbeat(it.leader).is_some_and(|leader| leader.stopping));
     let epoch = match facts.counts_until() {
-        _ if facts.leadership().is_some() || hears_of_leader => highest,
+        _ if (facts.leadership().is_some() || hears_of_leader) && !is_leader_stopping => highest,
         Some(allowed) if allowed >= highest => allowed,
         _ => Epoch(highest.0 + EPOCH_RESERVE),
     };

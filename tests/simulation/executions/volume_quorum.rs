@@ -517,3 +517,17 @@ fn a_quorum_of_volumes_opens_neither_a_standby_site_nor_a_site_that_was_taken_ov
         w.assert_always(VOLUME_WAIT + 10 * SEC, "no node leads", |w| w.leader_count() == 0);
     });
 }
+
+/// Each disk needs longer to record the successor's epoch than a switchover may take.
+#[test]
+fn a_master_hands_over_when_it_stops_although_the_other_disks_are_slow() {
+    run_scenario(3, durable_volumes, |w| {
+        w.start_sync_hive();
+        let [leader, one, other] = super::leader_first(w, [A, B, C]);
+        [one, other].into_iter().for_each(|host| w.hosts[host].volume.delay = 2_500 * MS);
+        w.start_writers();
+        w.run_for(3 * SEC);
+        w.stop_sidecar(leader);
+        w.expect(8 * SEC, "the master has moved", |w| w.is_master(one) || w.is_master(other));
+    });
+}

@@ -441,9 +441,11 @@ impl World {
         if master == host {
             self.status.counts.master_stops.record(has_fault);
         }
-        let slowest_volume = others.iter().map(|it| self.hosts[*it].volume.delay).max();
-        let max_gap =
-            MAX_WRITE_GAP + Exception::SlowDisk.allows(2 * slowest_volume.unwrap_or_default());
+        let slowest =
+            others.iter().map(|it| self.hosts[*it].volume.delay).max().unwrap_or_default();
+        // A new epoch waits for the record that is under way and for its own, and so does a write then.
+        let two_records = Exception::SlowDisk.allows(2 * slowest);
+        let max_gap = MAX_WRITE_GAP + 2 * two_records;
         let throttled = others.iter().filter(|it| self.hosts[**it].throttled).count();
         // A frame and its echo between two such nodes may take longer than a lease lasts.
         let may_lose_lease = self.config.quorum > 1 && throttled > 1;
@@ -452,19 +454,20 @@ impl World {
 
         let (mut data, mut has_moved) = (self.data(master), false);
         self.stop_node(host);
-        let has_exited = self.run_until(MAX_STOP_DURATION + self.config.drain_time.1, |w| {
-            if w.is_master(master) && !has_moved {
-                data = w.data(master);
-            }
-            // The successor may be a node that the reporter knows only through others.
-            let mut followed = others.iter().filter_map(|other| w.followed_master(*other));
-            has_moved |= w.hosts[master].redis.alive
-                && !w.is_master(master)
-                && followed.any(|successor| w.is_master(successor));
-            // A successor that is throttled, or inherits no lease, may lead only after the exit.
-            has_moved |= w.has_handed_over(host);
-            w.hosts[host].sidecar.is_none()
-        });
+        let has_exited =
+            self.run_until(MAX_STOP_DURATION + two_records + self.config.drain_time.1, |w| {
+                if w.is_master(master) && !has_moved {
+                    data = w.data(master);
+                }
+                // The successor may be a node that the reporter knows only through others.
+                let mut followed = others.iter().filter_map(|other| w.followed_master(*other));
+                has_moved |= w.hosts[master].redis.alive
+                    && !w.is_master(master)
+                    && followed.any(|successor| w.is_master(successor));
+                // A successor that is throttled, or inherits no lease, may lead only after the exit.
+                has_moved |= w.has_handed_over(host);
+                w.hosts[host].sidecar.is_none()
+            });
         if !has_exited {
             return Err("the sidecar does not exit");
         }
