@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use hive_election::{AdminRequest, AdminResult, MovePolicy, RedisOrder, Route};
 use hive_simulation::hosts::host_ip;
-use hive_simulation::network::{PathState, Ports};
+use hive_simulation::network::{DnsMode, PathState, Ports};
 use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
@@ -518,4 +518,50 @@ fn every_node_reports_a_switchover_as_planned() {
 fn every_node_reports_it_as_planned_when_frames_are_late() {
     run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 30 * MS));
     run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 300 * MS));
+}
+
+/// The leader does not reach D, which has a better copy from the other side of a partition. The
+/// switchover cannot know of that copy, but the successor steps down for it.
+#[test]
+fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() {
+    run_scenario(4, default_config, |w| {
+        w.start_hive();
+        w.partition_groups(&[A, B], &[C, D]);
+        w.expect(5 * SEC, "the other side has a leader", |w| w.leads(C) || w.leads(D));
+        let (leader, replica) = if w.leads(C) { (C, D) } else { (D, C) };
+        w.run_for(3 * SEC);
+        w.write_some(leader, 50);
+        let better = w.data(replica);
+        w.crash_node(leader);
+        w.heal_network();
+        w.partition(A, replica, Ports::Peer);
+        w.run_for(4 * SEC);
+        assert!(w.leads(A) && w.is_detached(replica));
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        w.expect(5 * SEC, "the better copy is the master", |w| w.is_master(replica));
+        w.heal_network();
+        w.assert_converges_to(10 * SEC, better);
+    });
+}
+
+/// B is cut off from the leader, and DNS has told neither B nor C of the other. After a switchover to C,
+/// both lead the same epoch. They have the same master, so no write is lost.
+#[test]
+fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_on(&[A, B]);
+        [B, C].into_iter().for_each(|host| w.dns.set_mode(host, DnsMode::Failing));
+        w.partition(A, B, Ports::Peer);
+        w.run_for(3 * SEC);
+        w.start_node(C);
+        w.expect_in_sync(C);
+        w.start_writers();
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[C].ip) });
+        w.expect(3 * SEC, "both lead", |w| w.leads(B) && w.leads(C) && w.routes_to(B, C));
+        w.dns.set_all_modes(DnsMode::Live);
+        w.heal_network();
+        w.run_for(3 * SEC);
+        w.stop_writers();
+        w.assert_converges_without_loss(10 * SEC);
+    });
 }

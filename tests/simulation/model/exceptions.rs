@@ -67,6 +67,11 @@ exceptions! {
         COMPARISON: "| state | `sentinel.conf`, which must survive restarts | none on disk, unless \
             the data is there too |",
     }
+    /// Without a quorum, two nodes that DNS has not introduced lead one epoch with the same master.
+    UnknownPeer {
+        GUARANTEES: "A rollout or a DNS failure never makes two masters; only running nodes that \
+            cannot reach each other do.",
+    }
     /// An election takes place without a node whose sidecar is dead or frozen.
     SilentNode {
         CONFIGURATION: "A node that is silent for this long is considered dead",

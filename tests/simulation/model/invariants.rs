@@ -299,10 +299,15 @@ impl World {
             let same = (entry.host, entry.generation) == (host, generation);
             let sidecar = self.hosts[entry.host].sidecar.as_ref();
             let has_ended = sidecar.is_none_or(|it| it.generation != entry.generation);
+            let knows_other = || {
+                let peers = self.running_sidecar(host).election.status().peers;
+                self.config.quorum > 1 || peers.iter().any(|it| it.node == self.node_id(entry.host))
+            };
             let is_unknown = || {
                 self.excuses(Exception::ForgottenEpoch, has_ended)
                     || self.excuses(Exception::SilentNode, !self.is_awake(entry.host))
                     || self.excuses_ignorance(entry.host, host)
+                    || self.excuses(Exception::UnknownPeer, entry.run_id == run && !knows_other())
             };
             entry.epoch == epoch && if same { entry.run_id != run } else { !is_unknown() }
         });
@@ -486,8 +491,7 @@ impl World {
             let contained = self.contained_term(data).map(|term| (host, (data, term)));
             self.invariants.promoted_terms.extend(contained);
             let old = self.predecessor(host);
-            (0..self.hosts.len())
-                .for_each(|other| self.check_promotion(host, other, old.is_some()));
+            (0..self.hosts.len()).for_each(|other| self.check_promotion(host, other, old));
             if let Some(old) = old {
                 self.check_handover(host, old);
             }
@@ -497,7 +501,7 @@ impl World {
     /// Compares the Redis of `host`, which is being promoted, with the host `other`. `other` must
     /// have no copy if the promoted Redis is empty (INV-25), no better copy (INV-28), and in a
     /// failover no open route to another running Redis (INV-31).
-    fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
+    fn check_promotion(&mut self, host: usize, other: usize, predecessor: Option<usize>) {
         let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
         if other == host || machine.foreign.is_some() || machine.outside || !machine.powered {
             return;
@@ -533,6 +537,8 @@ impl World {
             )
             && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(other, winner.offset))
             && !self.excuses(Exception::CutOffMaster, !self.net.is_stable(self.now, host, other, 0))
+            // In a switchover the old leader decides. The successor then steps down for that copy.
+            && !predecessor.is_some_and(|old| self.excuses_ignorance(old, other))
         {
             return self.record_violation("INV-28", host, || {
                 format!("promoted, but {host_name} has a better copy")
@@ -543,7 +549,7 @@ impl World {
         // after the switchover of an acting leader was undone. Nor does a route to a Redis that has ended.
         let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id && self.host_of_run(*run_id).is_some_and(|it| self.hosts[it].redis.alive));
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
-        if open && !planned && !self.excuses_missing_vote(host, other) {
+        if open && predecessor.is_none() && !self.excuses_missing_vote(host, other) {
             self.record_violation("INV-31", host, || {
                 format!("promoted, but {host_name} has its route open")
             });
