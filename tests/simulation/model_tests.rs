@@ -354,14 +354,6 @@ fn the_manual_has_the_sentences_of_each_exception() {
     }
 }
 
-/// This list may only become shorter.
-#[test]
-fn only_the_known_faults_are_excused_without_a_sentence() {
-    use Exception::*;
-    let faults: Vec<_> = Exception::ALL.iter().filter(|it| it.sentences().is_empty()).collect();
-    assert_eq!(faults, [&StrangerCopied, &StrangerAdopted, &UnguardedVolume, &StaleProbe]);
-}
-
 #[test]
 fn a_checker_names_each_exception() {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("model").read_dir().unwrap();

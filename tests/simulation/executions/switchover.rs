@@ -537,10 +537,14 @@ fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() 
         w.partition(A, replica, Ports::Peer);
         w.run_for(4 * SEC);
         assert!(w.leads(A) && w.is_detached(replica));
+        // If that side has used more epochs, A has begun a later one, and its data is the better.
+        let term = |host| w.running_sidecar(host).election.local_copy().0.and_then(|it| it.term);
+        let (winner, best) =
+            if term(A) > term(replica) { (B, w.data(A)) } else { (replica, better) };
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
-        w.expect(5 * SEC, "the better copy is the master", |w| w.is_master(replica));
+        w.expect(5 * SEC, "the best copy is the master", |w| w.is_master(winner));
         w.heal_network();
-        w.assert_converges_to(10 * SEC, better);
+        w.assert_converges_to(10 * SEC, best);
     });
 }
 
@@ -548,12 +552,13 @@ fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() 
 /// both lead the same epoch. They have the same master, so no write is lost.
 #[test]
 fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive_on(&[A, B]);
-        [B, C].into_iter().for_each(|host| w.dns.set_mode(host, DnsMode::Failing));
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        w.dns.set_all_modes(DnsMode::Failing);
+        w.dns.set_mode(A, DnsMode::Live);
         w.partition(A, B, Ports::Peer);
         w.run_for(3 * SEC);
-        w.start_node(C);
+        assert_eq!(w.new_pod(), Some(C));
         w.expect_in_sync(C);
         w.start_writers();
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[C].ip) });

@@ -872,6 +872,7 @@ fn a_member_that_is_being_removed_confirms_nothing_even_if_it_misses_the_new_lis
         w.start_sync_hive();
         let [leader, changed, other] = leader_first(w, [A, B, C]);
         w.partition(changed, D, Ports::Peer);
+        w.crash_sidecar(changed);
         w.restart_with(changed, 2, 3);
         w.run_for(3 * SEC);
         assert!(w.await_write(leader, SEC));

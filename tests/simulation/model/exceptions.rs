@@ -2,8 +2,8 @@
 //! the sentences of the user's manual that allow it.
 //!
 //! A checker names an exception with [`World::excuses`] where it would otherwise report a violation,
-//! or with [`Exception::allows`] where it waits for a limited time. An exception without a sentence
-//! is a fault that is still to be fixed.
+//! or with [`Exception::allows`] where it waits for a limited time. What no sentence allows is a
+//! fault to fix.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::Location;
@@ -29,7 +29,7 @@ const UPGRADE: &str = "docs/operate/upgrade.md";
 const VOLUMES: &str = "docs/operate/volumes.md";
 
 macro_rules! exceptions {
-    ($($(#[$doc:meta])* $name:ident { $($page:ident: $sentence:literal,)* })*) => {
+    ($($(#[$doc:meta])* $name:ident { $($page:ident: $sentence:literal,)+ })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Exception {
             $($(#[$doc])* $name,)*
@@ -41,7 +41,7 @@ macro_rules! exceptions {
             /// Each page of the manual that allows this exception, with its sentence.
             pub fn sentences(self) -> &'static [(&'static str, &'static str)] {
                 match self {
-                    $(Exception::$name => &[$(($page, $sentence),)*],)*
+                    $(Exception::$name => &[$(($page, $sentence),)+],)*
                 }
             }
         }
@@ -183,11 +183,6 @@ exceptions! {
         TRANSFERS: "The old data returns only if the new master is lost before another node has \
             copied the file.",
     }
-    /// Without `--sync-replicas`, the data of a failed restore or import is all that is left.
-    OnlyLoadedDataLeft {
-        TRANSFERS: "With two nodes, the master has the only copy while the replica loads. If it \
-            dies then, the hive continues with the data of the file.",
-    }
     /// A forced cutover lacks the last writes of the old server.
     ForcedCutover {
         MIGRATE: "| it is lost for good | the hive has all that had arrived | make sure that it is \
@@ -293,18 +288,27 @@ exceptions! {
         PROBLEMS: "clients wait, because an older backup lacks writes",
     }
 
-    // Faults that are still to be fixed.
+    // What no sidecar can prevent.
 
     /// A Redis copies a stranger's Redis that has got the address of its master, while its sidecar is
     /// dead or frozen.
-    StrangerCopied {}
-    /// When that sidecar returns, the hive takes the stranger's data for its own, or even the
-    /// stranger's Redis for its master.
-    StrangerAdopted {}
+    StrangerCopied {
+        HOW_IT_WORKS: "While its sidecar is dead or frozen, it keeps connecting to the address of its \
+            master, and copies any Redis that gets this address and accepts its password.",
+    }
+    /// When that sidecar returns, the hive continues with the stranger's data.
+    StrangerAdopted {
+        HOW_IT_WORKS: "That data can then replace the data of the hive",
+    }
     /// A full sync that Redis begins without its sidecar replaces files that were not rescued.
-    UnguardedVolume {}
+    UnguardedVolume {
+        VOLUMES: "Only a running sidecar can rescue an AOF, so a full sync that Redis begins without it \
+            replaces the files.",
+    }
     /// A node is reported as safe to stop for 5 s after a path to a Redis was cut.
-    StaleProbe {}
+    StaleProbe {
+        MAINTENANCE: "this answer can miss a port that was blocked in the last 5 s",
+    }
 }
 
 /// The seeds in which each exception has applied at each place, in all runs of this process.

@@ -603,20 +603,16 @@ impl World {
                         && !self.excuses(Exception::ForcedCutover, it.0.borrow().is_forced)
                 })
         });
-        let is_excused = |exception| {
-            self.excuses(exception, self.config.sync_replicas == 0)
-                || self.excuses(Exception::StartWithout, self.people.gave_up_writes)
-        };
+        let gave_up_writes = || self.excuses(Exception::StartWithout, self.people.gave_up_writes);
         let later = &self.operations.replacements[number..];
         let error = if lacks_old_writes {
             "the hive has imported data that lacks writes of the old server"
         } else if later.iter().any(|it| it.operation.has_succeeded())
-            && !is_excused(Exception::RestoredCopyLost)
+            && !self.excuses(Exception::RestoredCopyLost, self.config.sync_replicas == 0)
+            && !gave_up_writes()
         {
             "the hive lacks the data of an operation that succeeded"
-        } else if last.is_some_and(Operation::has_failed)
-            && !is_excused(Exception::OnlyLoadedDataLeft)
-        {
+        } else if last.is_some_and(Operation::has_failed) && !gave_up_writes() {
             "the hive has the data of an operation that failed"
         } else {
             return;
