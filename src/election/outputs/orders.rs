@@ -30,7 +30,9 @@ impl Election {
             let promoted = facts.volume.promotion().filter(|_| info.is_detached());
             let sync = self.sync.state_to_store(facts, self.shutdown.is_leaving(), is_unadopted);
             let next_copy = facts.incoming_copy().or(promoted);
-            let is_abandoned = facts.local.is_abandoned();
+            // If this sidecar ends during a load, the data is abandoned whatever happens to Redis then.
+            let is_loading = info.is_loading_from_sidecar() && copy.is_none();
+            let is_abandoned = facts.local.is_abandoned() || is_loading;
             self.send_metadata(
                 Target::Local,
                 info.run_id,

@@ -299,6 +299,17 @@ fn an_aborted_import_is_not_served_if_the_master_dies_before_it_is_replaced() {
     }
 }
 
+#[test]
+fn an_import_whose_sidecar_has_died_is_not_served_after_a_person_has_detached_its_redis() {
+    run_scenario(3, default_config, |w| {
+        prepare_cutover(w);
+        w.crash_sidecar(B);
+        w.send_external_order(B, RedisOrder::Detach);
+        w.start_sidecar(B);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
 /// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
