@@ -178,10 +178,10 @@ impl Election {
     /// these copies. The simulator tries all elections in this way.
     #[cfg(feature = "testing")]
     pub fn could_win(&self, own: DataCopy, votes: &[(&Election, DataCopy)]) -> bool {
-        let voters = || votes.iter().map(|(it, _)| *it).chain([self]);
-        let copies = || votes.iter().map(|(_, copy)| *copy).chain([own]);
-        self.sync.are_enough(&self.facts, voters().map(|it| (&it.sync, &it.facts)))
-            && rules::ranking::ranks_first(&own, copies().collect(), voters().map(|it| &it.facts))
+        let voters = votes.iter().map(|(it, _)| *it).chain([self]);
+        let copies = votes.iter().map(|(_, copy)| *copy).chain([own]);
+        self.sync.are_enough(&self.facts, voters.map(|it| (&it.sync, &it.facts)))
+            && rules::ranking::ranks_first(&self.facts, &own, copies.collect())
     }
 
     /// Handles one input, and appends what the driver has to do to `actions`, in the order in which

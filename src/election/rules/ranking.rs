@@ -94,7 +94,7 @@ impl CopyRanking {
             };
         }
         let (term, last_write) = (effective_term(copies, copy), self.last_write);
-        let superseded = term.is_restored_from(last_write) && term.epoch < last_write.epoch;
+        let superseded = is_superseded(term, last_write);
         // With `--sync-replicas`, what a copy has written after it left the stream of that term must not
         // outweigh a confirmed write in that stream.
         let is_of_term =
@@ -246,6 +246,11 @@ fn disk_position(copies: &[DataCopy], copy: &DataCopy) -> (u64, u64) {
     newest.map_or((0, 0), |(_, keys)| (keys, copy.offset))
 }
 
+/// Whether a copy with this term was restored before the hive confirmed `last_write` to its earlier data.
+pub(crate) fn is_superseded(term: Term, last_write: Term) -> bool {
+    term.is_restored_from(last_write) && term.epoch < last_write.epoch
+}
+
 fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
     let known = known_term(copies, copy);
     known.or_else(|| copies.iter().filter_map(|copy| copy.term).max()).unwrap_or_default()
@@ -390,15 +395,10 @@ pub(crate) fn order_in(facts: &Facts, version: RankingVersion) -> CopyRanking {
     CopyRanking { last_write: facts.last_write(), ..CopyRanking::new(copies, version) }
 }
 
-/// Whether none of `copies` ranks above `own`, by what the nodes with these facts know together.
+/// Whether none of `copies` ranks above `own`, if this node knew just these.
 #[cfg(feature = "testing")]
-pub(crate) fn ranks_first<'a>(
-    own: &DataCopy,
-    copies: Vec<DataCopy>,
-    nodes: impl Iterator<Item = &'a Facts>,
-) -> bool {
-    let last_write = nodes.map(Facts::last_write).max_by_key(|it| it.epoch).unwrap_or_default();
-    let ranking = CopyRanking { last_write, ..CopyRanking::new(copies, RankingVersion::Current) };
+pub(crate) fn ranks_first(facts: &Facts, own: &DataCopy, copies: Vec<DataCopy>) -> bool {
+    let ranking = CopyRanking { copies, ..order(facts) };
     ranking.copies.iter().all(|other| ranking.compare(other, own).is_le())
 }
 

@@ -98,6 +98,7 @@ struct Participant<'a> {
     is_valid: bool,
     /// The member's copy has every write that the member has acknowledged.
     copy_counts: bool,
+    term: Option<Term>,
     is_stored: bool,
     /// How many data members may be missing or have lost their copies, according to this member.
     tolerated_losses: u32,
@@ -565,6 +566,7 @@ impl SyncReplicas {
             membership,
             is_valid: !quorum::abstains(facts),
             copy_counts: self.copy.counts() && copy.is_complete(),
+            term: copy.term,
             is_stored: copy.stored.is_some(),
             tolerated_losses: self.tolerated_losses,
         })
@@ -836,8 +838,12 @@ fn shortage_in<'a>(
 ) -> Option<CopyShortage> {
     let listed =
         participants.clone().filter(|it| list.clone().any(|name| *name == it.membership.name));
-    let (total, counting) =
-        (list.clone().count(), listed.clone().filter(|it| it.copy_counts).count());
+    // Restored data only counts because it replaces all writes, which superseded data no longer does.
+    let counts = |it: &&Participant| {
+        it.copy_counts
+            && !it.term.is_some_and(|term| ranking::is_superseded(term, facts.last_write()))
+    };
+    let (total, counting) = (list.clone().count(), listed.clone().filter(counts).count());
     let tolerated_losses = listed.map(|member| member.tolerated_losses).min();
     let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize).max(1);
     let is_enough =
@@ -1026,6 +1032,7 @@ fn to_participant(facts: &Facts, node: NodeId, copy: Option<DataCopy>) -> Option
             && sync.copy.counts()
             && same_run
             && copy.is_complete(),
+        term: copy.term,
         is_stored: copy.stored.is_some(),
         tolerated_losses: sync.tolerated_losses.min(sync.replicas),
     })

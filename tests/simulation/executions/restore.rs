@@ -271,6 +271,30 @@ fn sessions_end_if_their_master_has_got_other_data_meanwhile() {
     });
 }
 
+/// The replica that has confirmed the last writes loads a file, and is cut off with it. The master goes
+/// on in a new epoch, which supersedes the file. The other replica lags, so the two must not elect it
+/// (INV-58).
+#[test]
+fn superseded_data_does_not_count_as_a_copy() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [master, loader, lagging] = leader_first(w, [A, B, C]);
+        w.block_redis_port(lagging, master, PathState::Dropped);
+        w.write_some(master, 20);
+        let (_restore, file) = w.restore(loader, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(loader) == file);
+        w.isolate(loader, Ports::Both);
+        let epoch = w.highest_epoch();
+        w.start_writers();
+        w.expect(5 * SEC, "a new epoch begins", |w| w.highest_epoch() > epoch);
+        w.run_for(SEC);
+        w.stop_writers();
+        w.heal_network();
+        w.isolate(master, Ports::Both);
+        w.assert_always(5 * SEC, "the lagging copy is not elected", |w| !w.is_master(lagging));
+    });
+}
+
 /// The person was told that nothing was restored. That stays true if all other copies are lost.
 #[test]
 fn a_restore_that_has_failed_is_not_served_although_all_other_nodes_are_empty() {
