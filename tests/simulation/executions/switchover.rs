@@ -539,10 +539,9 @@ fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() 
         assert!(w.leads(A) && w.is_detached(replica));
         // If that side has used more epochs, A has begun a later one, and its data is the better.
         let term = |host| w.running_sidecar(host).election.local_copy().0.and_then(|it| it.term);
-        let (winner, best) =
-            if term(A) > term(replica) { (B, w.data(A)) } else { (replica, better) };
+        let best = if term(A) > term(replica) { w.data(A) } else { better };
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
-        w.expect(5 * SEC, "the best copy is the master", |w| w.is_master(winner));
+        w.expect(SEC, "the master moves", |w| w.is_master(B));
         w.heal_network();
         w.assert_converges_to(10 * SEC, best);
     });

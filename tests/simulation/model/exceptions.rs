@@ -151,8 +151,10 @@ exceptions! {
         REDIS: "Servers that start later copy the data of the hive, and lose their own.",
         GUARANTEES: "of two lineages (data sets that never were one) the one with more data wins",
     }
-    /// The reply to a write that the new master has goes out after a switchover.
+    /// The reply to a write that the new master has goes out after the master has changed.
     LateReply {
+        GUARANTEES: "a reply that waits for a copy goes out when the copies of the new master have \
+            the write.",
         SESSIONS: "A switchover waits for outstanding replies for at most 50 ms. If a reply comes \
             later, only its client waits for it.",
     }

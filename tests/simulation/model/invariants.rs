@@ -700,14 +700,16 @@ impl World {
             return;
         }
         let invariant = if self.replaces(own_data, other_data) {
-            (!self.excuses_lost_restore(host, other_data)).then_some("INV-48")
+            let is_excused =
+                self.excuses_lost_restore(host, other_data) || self.excuses_unguarded_sync(host);
+            (!is_excused).then_some("INV-48")
         } else if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
             let is_younger = self.history.lineage(other_data) < self.history.lineage(own_data);
             let is_wrong = data_size(other_data) < data_size(own_data)
                 && !self.excuses(Exception::TentativeLineage, unreplicated && is_younger)
                 && !self.excuses_discarding(host)
-                && !self.excuses(Exception::UnguardedFullSync, !self.is_awake(host))
+                && !self.excuses_unguarded_sync(host)
                 && !self.excuses(Exception::StrangerAdopted, self.is_strangers_data(other_data));
             is_wrong.then_some("INV-26")
         } else {
@@ -738,6 +740,13 @@ impl World {
             || self.excuses(Exception::RankedByOffset, has_old_version)
     }
 
+    /// A Redis asks for a full sync by itself while its sidecar cannot act, or has just not answered it.
+    fn excuses_unguarded_sync(&self, host: usize) -> bool {
+        let busy_until = self.hosts[host].redis.busy_until;
+        let was_busy = busy_until > 0 && self.now < busy_until + STABLE_PERIOD;
+        self.excuses(Exception::UnguardedFullSync, !self.is_awake(host) || was_busy)
+    }
+
     /// Whether this full sync replaces a copy that ranks before the master's, without an excuse.
     fn discards_better_copy(&self, host: usize, sync: FullSync) -> bool {
         let source = sync.from.0;
@@ -762,7 +771,7 @@ impl World {
         self.ranks_first(host, (term, sync.offset))
             && !self.excuses_discarding(host)
             && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(host, sync.offset))
-            && !self.excuses(Exception::UnguardedFullSync, !self.is_awake(host))
+            && !self.excuses_unguarded_sync(host)
             && !self.excuses(Exception::SplitBrain, is_on_losing_side)
             && !self.excuses(
                 Exception::StartedFromFile,
@@ -984,7 +993,8 @@ impl World {
         let held = |at: usize| {
             self.history.is_prefix(self.history.dataset_after(write), self.hosts[at].redis.data)
         };
-        if self.excuses(Exception::LateReply, ordered && master.is_some_and(held)) {
+        let may_be_late = ordered || self.config.sync_replicas > 0;
+        if self.excuses(Exception::LateReply, may_be_late && master.is_some_and(held)) {
             return;
         }
         self.record_violation("INV-38", host, || {

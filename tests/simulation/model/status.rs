@@ -445,8 +445,10 @@ impl World {
             others.iter().map(|it| self.hosts[*it].volume.delay).max().unwrap_or_default();
         // A new epoch waits for the record that is under way and for its own, and so does a write then.
         let two_records = Exception::SlowDisk.allows(2 * slowest);
-        let max_gap = MAX_WRITE_GAP + 2 * two_records;
         let throttled = others.iter().filter(|it| self.hosts[**it].throttled).count();
+        // A successor that answers late may lose its first lease, and then needs an election.
+        let election = Exception::CpuLimit.allows(if throttled > 0 { 2 * SEC } else { 0 });
+        let max_gap = MAX_WRITE_GAP + 2 * two_records + election;
         // A frame and its echo between two such nodes may take longer than a lease lasts.
         let may_lose_lease = self.config.quorum > 1 && throttled > 1;
         let mut writers = others.clone();
