@@ -17,8 +17,8 @@ use crate::timers::{
     FINAL_RECORD_TIMEOUT, RECORD_INTERVAL, VOLUME_FAILURE_TIMEOUT, VOLUME_SWITCHOVER_BACKOFF,
 };
 use crate::{
-    DataCopy, Epoch, Leadership, Marker, Master, Position, Record, ReplId, Time, VolumeOrder,
-    VolumeState,
+    DataCopy, Epoch, Leadership, Marker, Master, Position, Record, RedisOrder, ReplId, Time,
+    VolumeOrder, VolumeState,
 };
 
 /// What the next record has to say. It is reset when Redis restarts.
@@ -79,8 +79,11 @@ impl Recorder {
         sync: &SyncReplicas,
         pause: &PauseState,
     ) -> Option<Record> {
-        // The record stays void from the moment when other data is about to be loaded.
-        let copy = facts.local.responsive_copy().filter(|_| !facts.is_restoring());
+        // The record stays void from the moment when other data is about to be loaded. The order to load
+        // it may still be executed after the restore was cancelled.
+        let may_load =
+            facts.is_restoring() || matches!(facts.orders.pending(), Some(RedisOrder::Follow(_)));
+        let copy = facts.local.responsive_copy().filter(|_| !may_load);
         let copy = copy.filter(|it| it.is_complete() && it.is_running() && !it.info.syncing)?;
         let written = facts.volume.record().map(|it| (it.position, it.was_master));
         // A record begins to count with the position of the copy itself, which covers all writes that

@@ -875,3 +875,21 @@ fn a_backup_does_not_replace_data() {
         w.assert_converges_to(15 * SEC, expected);
     });
 }
+
+/// Redis executes the order to load the file only after the person has ended the command. A record that
+/// was written meanwhile would describe the file as the data of the hive (INV-53).
+#[test]
+fn no_record_is_written_while_the_order_of_a_cancelled_restore_is_under_way() {
+    run_scenario(3, super::volumes::durable_volumes, |w| {
+        w.start_sync_hive();
+        let [_, loader, _] = leader_first(w, [A, B, C]);
+        w.hosts[loader].order_delay = 400 * MS;
+        let (restore, _) = w.restore(loader, 10);
+        w.expect(3 * SEC, "the load is ordered", |w| {
+            w.running_sidecar(loader).has_pending_order(|it| matches!(it, RedisOrder::Follow(_)))
+        });
+        restore.cancel();
+        w.run_for(2 * SEC);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
