@@ -289,14 +289,18 @@ fn shortages(
 }
 
 /// The names of the members that are not in reach. Without a member list: the listed addresses
-/// of nodes that fell silent without having announced a stop.
+/// of nodes that fell silent without having announced a stop, and of the master's node. That node may
+/// never have been heard, and lead by itself.
 fn missing_nodes(facts: &Facts) -> Vec<String> {
     if facts.has_member_list() {
         return facts.absent_members().map(|member| member.name.clone()).collect();
     }
     let is_missing = |node: &NodeId| {
         let heartbeat = facts.peers.get(*node).and_then(|peer| peer.heartbeat.as_ref());
-        heartbeat.is_some_and(|it| !it.stopping) && !facts.is_reachable(*node)
+        let has_master = facts.master().is_some_and(|it| facts.node_of_redis(it.addr) == *node);
+        (has_master || heartbeat.is_some_and(|it| !it.stopping))
+            && *node != facts.settings.me
+            && !facts.is_reachable(*node)
     };
     let listed = facts.addresses.listed().map(|(addr, _)| facts.addresses.node_at(addr));
     listed.filter(is_missing).map(|node| node.ip.to_string()).collect()
