@@ -520,10 +520,10 @@ fn every_node_reports_it_as_planned_when_frames_are_late() {
     run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 300 * MS));
 }
 
-/// The leader does not reach D, which has a better copy from the other side of a partition. The
-/// switchover cannot know of that copy, but the successor steps down for it.
+/// One node has a better copy from the other side of a partition, and still does not reach the leader.
+/// A switchover cannot know of that copy. As after any split brain, the writes of one side remain.
 #[test]
-fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() {
+fn a_switchover_ignores_a_better_copy_that_the_leader_does_not_reach() {
     run_scenario(4, default_config, |w| {
         w.start_hive();
         w.partition_groups(&[A, B], &[C, D]);
@@ -531,19 +531,16 @@ fn a_successor_steps_down_for_a_better_copy_that_the_old_leader_did_not_reach() 
         let (leader, replica) = if w.leads(C) { (C, D) } else { (D, C) };
         w.run_for(3 * SEC);
         w.write_some(leader, 50);
-        let better = w.data(replica);
+        let sides = [w.data(A), w.data(replica)];
         w.crash_node(leader);
         w.heal_network();
         w.partition(A, replica, Ports::Peer);
         w.run_for(4 * SEC);
         assert!(w.leads(A) && w.is_detached(replica));
-        // If that side has used more epochs, A has begun a later one, and its data is the better.
-        let term = |host| w.running_sidecar(host).election.local_copy().0.and_then(|it| it.term);
-        let best = if term(A) > term(replica) { w.data(A) } else { better };
-        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
+        request_switchover(w, A, Some(B));
         w.expect(SEC, "the master moves", |w| w.is_master(B));
         w.heal_network();
-        w.assert_converges_to(10 * SEC, best);
+        w.expect(10 * SEC, "one side remains", |w| w.copies_equal() && sides.contains(&w.data(A)));
     });
 }
 
@@ -560,7 +557,7 @@ fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
         assert_eq!(w.new_pod(), Some(C));
         w.expect_in_sync(C);
         w.start_writers();
-        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[C].ip) });
+        request_switchover(w, A, Some(C));
         w.expect(3 * SEC, "both lead", |w| w.leads(B) && w.leads(C) && w.routes_to(B, C));
         w.dns.set_all_modes(DnsMode::Live);
         w.heal_network();

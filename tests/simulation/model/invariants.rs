@@ -537,7 +537,7 @@ impl World {
             )
             && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(other, winner.offset))
             && !self.excuses(Exception::CutOffMaster, !self.net.is_stable(self.now, host, other, 0))
-            // In a switchover the old leader decides. The successor then steps down for that copy.
+            // A switchover compares only the copies that the old leader reaches.
             && !predecessor.is_some_and(|old| self.excuses_ignorance(old, other))
         {
             return self.record_violation("INV-28", host, || {
@@ -547,9 +547,18 @@ impl World {
         let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
         // A route to the promoted Redis itself loses no writes. A node can still have such a route
         // after the switchover of an acting leader was undone. Nor does a route to a Redis that has ended.
-        let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id && self.host_of_run(*run_id).is_some_and(|it| self.hosts[it].redis.alive));
+        let master = match route {
+            Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id => {
+                self.host_of_run(*run_id)
+            }
+            _ => None,
+        };
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
-        if open && predecessor.is_none() && !self.excuses_missing_vote(host, other) {
+        if let Some(master) = master.filter(|it| self.hosts[*it].redis.alive && predecessor.is_none())
+            && !self.excuses_missing_vote(host, other)
+            // That node may just have followed the leader of another side of a split brain.
+            && !(self.config.quorum < 2 && self.leads(master) && self.excuses_ignorance(host, master))
+        {
             self.record_violation("INV-31", host, || {
                 format!("promoted, but {host_name} has its route open")
             });

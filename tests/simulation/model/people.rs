@@ -18,7 +18,7 @@ pub struct People {
     /// A person has started the hive although `status` said that this may lose writes.
     pub gave_up_writes: bool,
     /// The lineages of the volumes that came from outside.
-    foreign_lineages: Vec<u32>,
+    pub(crate) foreign_lineages: Vec<u32>,
     /// The rescued copies on the volumes that were lost or taken away.
     destroyed: Vec<Dataset>,
 }

@@ -43,7 +43,10 @@ impl World {
         let written = self.history.dataset_after(write);
         let lacks_write = |host: &usize| {
             let data = self.data(*host);
-            !self.history.is_prefix(written, data) && !self.replaces(data, written)
+            // Like an old snapshot, the volume of another hive claims to count.
+            !self.history.is_prefix(written, data)
+                && !self.replaces(data, written)
+                && !self.people.foreign_lineages.contains(&self.history.lineage(data))
         };
         let hosts = 0..self.hosts.len();
         hosts.clone().filter(lacks_write).find_map(|winner| {
