@@ -300,16 +300,15 @@ fn the_pause_of_a_former_acting_leader_does_not_outlast_the_partition() {
     });
 }
 
-/// B has never heard the node beside the master, which leads the other side of a split brain.
+/// Since their restart, B and C have never heard the node beside the master, which leads the other side of a split brain.
 #[test]
 fn no_node_is_safe_to_stop_while_the_node_of_the_master_was_never_heard() {
     run_scenario(3, default_config, |w| {
+        w.start_hive();
         [B, C].into_iter().for_each(|host| w.partition(A, host, Ports::Peer));
-        w.start_node(A);
-        w.expect(15 * SEC, "A leads", |w| w.leads(A));
-        w.write_some(A, 10);
-        [B, C].into_iter().for_each(|host| w.start_node(host));
-        w.expect(15 * SEC, "both replicate", |w| w.is_caught_up(B, A) && w.is_caught_up(C, A));
+        [B, C].into_iter().for_each(|host| w.crash_sidecar(host));
+        [B, C].into_iter().for_each(|host| w.start_sidecar(host));
+        w.expect(15 * SEC, "one of them leads", |w| w.leads(B) || w.leads(C));
         w.run_for(3 * SEC);
         let obstacles = w.running_sidecar(B).election.all_stop_obstacles();
         assert!(obstacles.values().all(|it| !it.is_empty()), "{obstacles:?}");

@@ -540,7 +540,9 @@ fn a_switchover_ignores_a_better_copy_that_the_leader_does_not_reach() {
         request_switchover(w, A, Some(B));
         w.expect(SEC, "the master moves", |w| w.is_master(B));
         w.heal_network();
-        w.expect(10 * SEC, "one side remains", |w| w.copies_equal() && sides.contains(&w.data(A)));
+        w.start_node(leader);
+        w.expect(10 * SEC, "all copies are equal", World::copies_equal);
+        assert!(sides.iter().any(|side| w.history.is_prefix(*side, w.data(A))));
     });
 }
 

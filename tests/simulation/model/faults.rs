@@ -458,7 +458,10 @@ impl World {
         self.hosts[host].listed = rng.chance(1, 2);
         self.update_dns();
         self.run_for(rng.between(2_500, 4_000) * MS);
-        if self.host_at(old).is_none() {
+        // A Redis without a running sidecar would copy the stranger, and so lose its copy.
+        let may_copy =
+            |it: &usize| self.is_awake(*it) || self.hosts[*it].witness || self.may_lose_copy(*it);
+        if self.host_at(old).is_none() && self.own_hosts().iter().all(may_copy) {
             let kind = if rng.chance(1, 2) { ForeignRedis::Accepts } else { ForeignRedis::Rejects };
             self.add_foreign_redis(old, kind);
             self.hosts[host].ip = host_ip(150, host);

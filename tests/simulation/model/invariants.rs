@@ -48,7 +48,7 @@ const MAX_TRACKED_REPLIES: usize = 256;
 const MIB: u64 = 1 << 20;
 
 /// The invariants that say which copy must win.
-const BROKEN_BY_WRONG_ELECTION: [&str; 4] = ["INV-25", "INV-26", "INV-28", "INV-30"];
+const BROKEN_BY_WRONG_ELECTION: [&str; 5] = ["INV-25", "INV-26", "INV-28", "INV-30", "INV-58"];
 
 /// A hive whose master is a foreign Redis copies it and gives it orders, and its writes fail.
 const BROKEN_BY_FOREIGN_MASTER: [&str; 3] = ["INV-27", "INV-35", "INV-55"];

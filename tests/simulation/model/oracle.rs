@@ -648,8 +648,11 @@ impl Oracle {
         let discarded = self.named_hosts(rng.pick(&commands));
         let data: Vec<Dataset> =
             discarded.iter().map(|it| self.world.hosts[*it].volume.files).collect();
+        let has_disk_fault = self.data_members().into_iter().any(|host| self.has_disk_fault(host));
         match self.run_start_without(pod, &discarded) {
             (AdminResult::Done, _) => {}
+            // The choice is made, but `status` has named a disk too, which needs its own step.
+            (AdminResult::Failed, _) if has_disk_fault => {}
             (AdminResult::Conflict, _) => return Ok(false),
             (result, answer) => return Err(format!("start-without fails: {result:?}, {answer}")),
         }
