@@ -81,6 +81,8 @@ pub(crate) struct PendingRestore {
     replid: Option<ReplId>,
     lineage: LineageId,
     source: DataSource,
+    /// The newest term when the load began. The node may hear no other copy when it ends.
+    earlier_term: Term,
     /// The term that the data gets. It is set once Redis has all data.
     term: Option<Term>,
     /// Why the operation must not complete, although Redis has all data.
@@ -177,9 +179,18 @@ impl Election {
                 }
             }
         };
-        let (term, cancelled) = (None, None);
-        self.operations.pending =
-            Some(PendingRestore { id, run_id, from, replid, lineage, source, term, cancelled });
+        let (earlier_term, term, cancelled) = (newest_term(facts), None, None);
+        self.operations.pending = Some(PendingRestore {
+            id,
+            run_id,
+            from,
+            replid,
+            lineage,
+            source,
+            earlier_term,
+            term,
+            cancelled,
+        });
         Ok(())
     }
 
@@ -286,7 +297,17 @@ impl Election {
     /// after that, lets the copy take part in the ranking.
     fn refresh_pending_restore(&mut self) {
         let Some(restore) = &self.operations.pending else { return };
-        let PendingRestore { id, run_id, replid, lineage, source, term, cancelled, .. } = *restore;
+        let PendingRestore {
+            id,
+            run_id,
+            replid,
+            lineage,
+            source,
+            earlier_term,
+            term,
+            cancelled,
+            ..
+        } = *restore;
         let is_bootstrap = matches!(source, DataSource::Backup(_));
         if is_bootstrap && term.is_none() && hive_has_data(&self.facts) {
             return self.operations.fail_restore("the hive has data by now");
@@ -306,7 +327,9 @@ impl Election {
             Some(term) => term,
             // The lowest term: any data that the hive had before is worth more than a backup.
             None if is_bootstrap => Term::default(),
-            None => restored_term(&self.facts),
+            None => newest_term(&self.facts)
+                .max(earlier_term)
+                .after_restore(self.facts.epochs.highest()),
         };
         if info.is_detached() {
             self.facts.local.set_lineage(lineage);
@@ -664,10 +687,10 @@ fn count_holders(facts: &Facts, sync: &SyncReplicas, pause: &PauseState, master:
     others as u32 + u32::from(own)
 }
 
-/// A term above those of all known copies.
-fn restored_term(facts: &Facts) -> Term {
+/// The newest term of all known copies.
+fn newest_term(facts: &Facts) -> Term {
     let known = facts.all_copies().filter_map(|copy| copy.term).chain(facts.master_term());
-    known.max().unwrap_or_default().after_restore(facts.epochs.highest())
+    known.max().unwrap_or_default()
 }
 
 /// Whether the hive has a leader or data by now. The backup that is being loaded must not

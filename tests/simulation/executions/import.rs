@@ -310,6 +310,25 @@ fn an_import_whose_sidecar_has_died_is_not_served_after_a_person_has_detached_it
     });
 }
 
+/// The hive has restored data already, and the importing node hears no other node at the cutover. Its
+/// data must still outrank theirs, because the old server accepts no more writes.
+#[test]
+fn an_import_that_is_cut_over_alone_outranks_an_earlier_restore() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_at_once();
+        let (restore, file) = w.restore(C, 10);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.assert_converges_to(10 * SEC, file);
+        w.run_for(2 * SEC);
+        let import = start_import(w, B);
+        [A, C].into_iter().for_each(|host| w.partition(B, host, Ports::Both));
+        w.run_for(3 * SEC);
+        cut_over(w, &import, PLAIN);
+        w.heal_network();
+        assert_imported(w);
+    });
+}
+
 /// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
