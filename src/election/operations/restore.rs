@@ -96,6 +96,7 @@ pub(crate) struct RestoredCopy {
     run_id: RunId,
     /// The replication id with which the data was loaded.
     replid: ReplId,
+    data_version: u16,
     source: DataSource,
     cancelled: Option<&'static str>,
     /// The replication ids of the masters that have had this data; empty until the local Redis is
@@ -347,6 +348,7 @@ impl Election {
                 id,
                 run_id,
                 replid,
+                data_version: term.data_version,
                 source,
                 cancelled,
                 master_replids,
@@ -411,11 +413,17 @@ impl Election {
             _ if !is_held && restored.master_replids.is_empty() => Outcome::Failed(String::from(
                 "the local Redis lost the data before it became the master",
             )),
-            _ if !is_held && master.is_some() => match self.facts.settings.persistence {
-                // The data may return from a volume, and wins if no client has written meanwhile.
-                true => Outcome::Undecided,
-                false => Outcome::Lost,
-            },
+            _ if !is_held && master.is_some() => {
+                // The data may return from a volume, and wins if no client has written meanwhile. Or the
+                // master has it, and this node has missed the promotions that would show that.
+                let version = master.and_then(|it| it.term).map(|term| term.data_version);
+                let may_have_it =
+                    restored.data_version > 0 && version >= Some(restored.data_version);
+                match self.facts.settings.persistence || may_have_it {
+                    true => Outcome::Undecided,
+                    false => Outcome::Lost,
+                }
+            }
             _ if is_late && !restored.is_revocable() => Outcome::Undecided,
             _ => {
                 self.operations.restored = Some(restored);

@@ -329,6 +329,28 @@ fn an_import_that_is_cut_over_alone_outranks_an_earlier_restore() {
     });
 }
 
+/// The importing node is cut off when one replica has its data, and misses two changes of the master.
+/// If it reported the import as lost, a person would open the old server beside the hive.
+#[test]
+fn an_import_is_not_reported_as_lost_if_the_hive_has_continued_with_its_data() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, importer, other] = leader_first(w, [A, B, C]);
+        let import = start_import(w, importer);
+        import.request_cutover(PLAIN);
+        let is_copying = |w: &World, host: usize| w.hosts[host].redis.is_loading();
+        w.expect(3 * SEC, "a replica loads", |w| is_copying(w, leader) || is_copying(w, other));
+        [leader, other].into_iter().for_each(|host| w.partition(importer, host, Ports::Both));
+        w.expect(5 * SEC, "another node leads", |w| w.leads(leader) || w.leads(other));
+        w.run_for(3 * SEC);
+        w.admin_request(leader, AdminRequest::Switchover { to: None });
+        w.run_for(SEC);
+        w.heal_network();
+        w.expect_failure(&import, "no master has the new data yet");
+        assert_imported(w);
+    });
+}
+
 /// In a hive of two nodes the master, with the only copy of the old data, dies during an import.
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
