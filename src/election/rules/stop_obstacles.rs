@@ -335,6 +335,10 @@ fn copy_needed_reason(
     pause: &PauseState,
     since: Time,
 ) -> Option<StayReason> {
+    // A Redis that has been busy since this sidecar started may have the only copy.
+    if facts.local.info().is_none() && !facts.local.is_gone() && !facts.settings.witness {
+        return (!has_other_in_sync_copy(facts, since)).then_some(StayReason::OutdatedInfo);
+    }
     let own = facts.local.copy()?;
     let is_loading = is_loading_from_master(&own);
     if (!own.is_complete() && !is_loading) || own.stored.is_some() {

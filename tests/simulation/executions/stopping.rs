@@ -448,3 +448,17 @@ fn no_copy_is_safe_to_stop_if_min_replicas_to_write_needs_it() {
         assert_eq!(stop_obstacles(w, A, C), []);
     });
 }
+
+/// The sidecar has restarted beside a long script, so it has never read its Redis (INV-42).
+#[test]
+fn a_sidecar_that_has_never_read_its_busy_redis_stays_with_the_last_copy() {
+    run_scenario(1, default_config, |w| {
+        w.start_hive();
+        w.run_slow_script(A, 3 * SEC);
+        w.crash_sidecar(A);
+        w.start_sidecar(A);
+        w.run_for(300 * MS);
+        w.stop_sidecar(A);
+        w.assert_always(10 * SEC, "it stays", |w| w.hosts[A].sidecar.is_some());
+    });
+}
