@@ -96,6 +96,8 @@ pub struct Invariants {
     promoted_files: Vec<Dataset>,
     /// The hosts with a foreign Redis that a Redis has copied while its sidecar could not act.
     copied_strangers: BTreeSet<usize>,
+    /// A Redis without a running sidecar has copied a restore or an import from its former master.
+    pub(crate) has_unguarded_load: bool,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -699,6 +701,8 @@ impl World {
             }
             return;
         }
+        self.invariants.has_unguarded_load |=
+            self.hosts[source].redis.follows_loader() && !self.is_awake(host);
         let (redis, host_name) = (&self.hosts[host].redis, host_name(source));
         let (own_data, other_data) = (redis.data, sync.data);
         let lost = self.history.acked_missing_from(own_data, other_data);
@@ -766,14 +770,9 @@ impl World {
         let promoted = self.invariants.promoted_terms.get(&source);
         let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
         let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
-        // The replicas of a leader that stepped down lose with it, unless they know their term.
-        let sidecar = self.hosts[host].sidecar.as_ref();
-        let is_on_losing_side = sidecar.and_then(|it| it.election.local_copy().0?.term).is_none()
-            && self
-                .invariants
-                .discarded
-                .iter()
-                .any(|it| self.history.is_prefix(self.data(host), *it));
+        // The replicas of a leader that stepped down lose with it.
+        let is_on_losing_side =
+            self.invariants.discarded.iter().any(|it| self.history.is_prefix(self.data(host), *it));
         let is_continued = |file: &Dataset| {
             [self.data(host), sync.data].iter().any(|data| self.history.is_prefix(*file, *data))
         };
@@ -1003,7 +1002,12 @@ impl World {
             self.history.is_prefix(self.history.dataset_after(write), self.hosts[at].redis.data)
         };
         let may_be_late = ordered || self.config.sync_replicas > 0;
-        if self.excuses(Exception::LateReply, may_be_late && master.is_some_and(held)) {
+        let is_replaced =
+            |at: usize| self.replaces(self.data(at), self.history.dataset_after(write));
+        if self.excuses(Exception::LateReply, may_be_late && master.is_some_and(held))
+            || self
+                .excuses(Exception::ReplacedOnPurpose, ordered && master.is_some_and(is_replaced))
+        {
             return;
         }
         self.record_violation("INV-38", host, || {

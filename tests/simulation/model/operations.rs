@@ -30,7 +30,7 @@ use hive_operations::{Event, Node, Refusal};
 use crate::exceptions::Exception;
 use crate::history::{Dataset, WriteId};
 use crate::hosts::REDIS_PORT;
-use crate::redis::{FullSync, ReplicaLink};
+use crate::redis::{FullSync, ReplicaLink, SimRedis};
 use crate::rng::Rng;
 use crate::tasks::{Task, TaskHandle};
 use crate::world::{MS, Micros, ProcessId, SEC, World};
@@ -503,8 +503,11 @@ impl World {
     fn restart_redis_with_unfinished_load(&mut self) {
         let mut servers = self.own_hosts();
         servers.retain(|host| !self.hosts[*host].witness);
+        let is_abandoned = |redis: &SimRedis| {
+            redis.follows_loader() || redis.metadata.is_some_and(|it| it.is_abandoned)
+        };
         if let [host] = servers[..]
-            && self.excuses(Exception::UnfinishedLoad, self.hosts[host].redis.follows_loader())
+            && self.excuses(Exception::UnfinishedLoad, is_abandoned(&self.hosts[host].redis))
         {
             self.crash_redis(host);
             self.start_redis(host);
@@ -605,14 +608,16 @@ impl World {
         });
         let gave_up_writes = || self.excuses(Exception::StartWithout, self.people.gave_up_writes);
         let later = &self.operations.replacements[number..];
-        let error = if lacks_old_writes {
+        let is_unguarded =
+            || self.excuses(Exception::UnguardedFullSync, self.invariants.has_unguarded_load);
+        let error = if lacks_old_writes && !is_unguarded() {
             "the hive has imported data that lacks writes of the old server"
         } else if later.iter().any(|it| it.operation.has_succeeded())
             && !self.excuses(Exception::RestoredCopyLost, self.config.sync_replicas == 0)
             && !gave_up_writes()
         {
             "the hive lacks the data of an operation that succeeded"
-        } else if last.is_some_and(Operation::has_failed) && !gave_up_writes() {
+        } else if last.is_some_and(Operation::has_failed) && !gave_up_writes() && !is_unguarded() {
             "the hive has the data of an operation that failed"
         } else {
             return;

@@ -452,7 +452,8 @@ impl World {
         // A frame and its echo between two such nodes may take longer than a lease lasts.
         let may_lose_lease = self.config.quorum > 1 && throttled > 1;
         let mut writers = others.clone();
-        let recently = self.now.saturating_sub(max_gap).max(self.status.steady_since);
+        let recently =
+            self.now.saturating_sub(max_gap).max(self.status.steady_since + REPORT_DELAY);
         writers.retain(|other| self.hosts[*other].last_ack_at > recently);
 
         let (mut data, mut has_moved) = (self.data(master), false);
