@@ -163,7 +163,8 @@ fn is_awaiting_replica(facts: &Facts) -> bool {
 /// Why the master counts as lost; `None` if it does not (rule 4.8). If somebody else has
 /// demoted it, the leader steps down and does not promote it again.
 fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
-    let Master { addr, run_id, replid, .. } = facts.role.own_leadership()?.master;
+    let leadership = facts.role.own_leadership()?;
+    let Master { addr, run_id, .. } = leadership.master;
     let is_overdue = |since| facts.elapsed(since) >= facts.settings.redis_timeout;
     // A running switchover demotes the master too, which does not count. A master whose data another
     // hive has taken over always counts.
@@ -182,10 +183,12 @@ fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
             _ => return None,
         }));
     }
-    // The master's own node sees a demotion even if this leader cannot reach that Redis. A report from
-    // before its last promotion has an earlier replication id.
-    let mut reported = facts.copies().map(|copy| copy.info).filter(|it| it.run_id == run_id);
-    if reported.any(|it| is_demoted(it) && [it.replid, it.replid2].contains(&replid)) {
+    // The master's own node sees a demotion even if this leader cannot reach that Redis. After an undone
+    // switchover, its report may still show the stream from before the promotion.
+    let earlier = facts.watched_info_of(&leadership.master).map(|info| info.replid2);
+    let followers = facts.heartbeats().filter(|(_, _, it)| it.follows(&leadership));
+    let mut reported = followers.filter_map(|(_, _, it)| Some(it.copy?.info));
+    if reported.any(|it| it.run_id == run_id && is_demoted(it) && Some(it.replid) != earlier) {
         return Some(format!("the master {addr} was demoted"));
     }
     // The permanent connection may still lead to the previous master, whose state says nothing

@@ -269,6 +269,9 @@ fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
         w.run_for(300 * MS);
         w.block_redis_port(leader, A, PathState::Dropped);
         w.send_external_order(A, RedisOrder::Detach);
+        // It may also have got replication ids that the leader has never seen.
+        (0..w.config.seed % 3)
+            .for_each(|_| w.send_external_order(A, RedisOrder::DetachForFullSync));
         w.start_sidecar(A);
         w.expect(2 * SEC, "a master serves", |w| {
             (A..=C).any(|master| w.is_master(master) && w.routes_to(A, master))
