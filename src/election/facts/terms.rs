@@ -162,10 +162,12 @@ impl Facts {
         let metadata = self.metadata.get(info.run_id)??;
         // While no sidecar ran, the replica's replication id may have changed more often than Redis
         // remembers, always within one lineage. So the stored lineage is used even if no id
-        // matches, but only until this node has had a leader, which may have replaced the copy.
-        let fallback = || {
-            metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership().is_none())
+        // matches, but only until a master may have replaced the copy.
+        let is_untouched = match self.local.run_id() == Some(info.run_id) {
+            true => self.local.replaceable_by().is_none(),
+            false => self.role.last_leadership().is_none(),
         };
+        let fallback = || metadata.next_copy.or(metadata.copy).filter(|_| is_untouched);
         let copy = metadata.copy_matching(info).or_else(fallback)?;
         copy.lineage.filter(|_| !ablated!(self, forget_lineages))
     }

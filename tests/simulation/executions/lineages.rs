@@ -1,9 +1,9 @@
 //! Which copies are of one lineage, and which of two lineages wins (ELECTION 2.4).
 
-use hive_election::AdminRequest;
+use hive_election::{AdminRequest, RedisOrder};
 use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{SEC, World};
+use hive_simulation::world::{MS, SEC, World};
 
 /// C restarts empty while it is cut off, leads alone, and gets more keys than the hive has. With
 /// every second seed its sidecar restarts at the end, so that it returns without leading.
@@ -74,5 +74,32 @@ fn nodes_with_three_rankings_elect_one_leader() {
             w.run_for(2 * SEC);
         }
         w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// While its sidecar is dead, a replica gets new replication ids through its former master, and then falls
+/// behind. The sidecar hears the leader before it has read its Redis. Without the stored lineage, the old
+/// copy would be another data set, and win by its size.
+#[test]
+fn a_sidecar_that_hears_its_leader_before_its_redis_keeps_the_stored_lineage() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.run_for(SEC);
+        w.crash_sidecar(C);
+        for (from, to) in [(A, B), (B, A), (A, B), (B, A), (A, B), (B, A)] {
+            if w.invariants.transfers.len() == 3 {
+                w.send_external_order(C, RedisOrder::Detach);
+            }
+            w.admin_request(from, AdminRequest::Switchover { to: None });
+            w.expect(5 * SEC, "the master moves", |w| w.leads(to));
+            w.run_for(2 * SEC);
+        }
+        w.expire_keys(A, 20);
+        w.write_some(A, 3);
+        w.freeze_redis(C, 1_500 * MS);
+        w.start_sidecar(C);
+        w.run_for(4 * SEC);
+        w.assert_converges_without_loss(10 * SEC);
     });
 }
