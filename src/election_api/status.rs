@@ -46,7 +46,7 @@ pub struct ElectionStatus {
     pub master_responsive: bool,
     /// The `min-replicas-to-write` that this node has set on the local master; otherwise 0.
     pub min_replicas: u32,
-    /// No leader sets a lower `min-replicas-to-write`.
+    /// The master has no lower `min-replicas-to-write`.
     pub lowest_min_replicas: u32,
     /// The replicas that are connected to the master, if that is remote and has reported them.
     pub master_replicas: Option<u32>,

@@ -224,7 +224,7 @@ impl Election {
             master_offset: facts.master_copy().map(|copy| copy.info.offset),
             master_responsive: leadership.is_some_and(|it| facts.master_answers(&it.master)),
             min_replicas: self.min_replicas.on_local_redis(facts),
-            lowest_min_replicas: min_replicas::floor(facts),
+            lowest_min_replicas: min_replicas::lowest_at_master(facts),
             master_replicas: facts.watch.info().map(|(info, _)| info.replicas),
             election_timestamp: facts.role.leaderless_since(),
             paused: self.pause.is_on(),

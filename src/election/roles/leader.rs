@@ -147,7 +147,9 @@ impl Election {
             self.heartbeats.last_sent().into_iter().flat_map(|last_sent| &last_sent.heard_peers);
         let is_confirmed =
             confirmed.any(|it| it.node == successor && it.incarnation == peer.incarnation);
-        if !is_confirmed || is_crash_looping(&self.facts, successor) {
+        // A leader that is stopping cannot wait for the end of a crash loop.
+        let is_unfit = is_crash_looping(&self.facts, successor) && !self.facts.role.is_stopping();
+        if !is_confirmed || is_unfit {
             return stays;
         }
         let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)

@@ -115,6 +115,14 @@ pub(crate) fn floor(facts: &Facts) -> u32 {
     for_quorum.max(facts.redis_min_replicas())
 }
 
+/// The lowest value that the master may have now. A leader that has lost its own link to the master may
+/// not have been able to lower it.
+pub(crate) fn lowest_at_master(facts: &Facts) -> u32 {
+    let leader = facts.leadership().and_then(|it| facts.peer_copy(it.leader));
+    let is_cut_off = leader.is_some_and(|copy| copy.info.is_detached());
+    floor(facts).max(if is_cut_off { facts.settings.min_replicas } else { 0 })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -295,15 +295,16 @@ fn missing_nodes(facts: &Facts) -> Vec<String> {
     if facts.has_member_list() {
         return facts.absent_members().map(|member| member.name.clone()).collect();
     }
-    let is_missing = |node: &NodeId| {
+    let is_expected = |node: &NodeId| {
         let heartbeat = facts.peers.get(*node).and_then(|peer| peer.heartbeat.as_ref());
-        let has_master = facts.master().is_some_and(|it| facts.node_of_redis(it.addr) == *node);
-        (has_master || heartbeat.is_some_and(|it| !it.stopping))
-            && *node != facts.settings.me
-            && !facts.is_reachable(*node)
+        heartbeat.is_some_and(|it| !it.stopping)
     };
     let listed = facts.addresses.listed().map(|(addr, _)| facts.addresses.node_at(addr));
-    listed.filter(is_missing).map(|node| node.ip.to_string()).collect()
+    let of_master = facts.master().map(|it| facts.node_of_redis(it.addr));
+    let nodes: BTreeSet<NodeId> = listed.filter(is_expected).chain(of_master).collect();
+    let missing =
+        nodes.into_iter().filter(|it| *it != facts.settings.me && !facts.is_reachable(*it));
+    missing.map(|node| node.ip.to_string()).collect()
 }
 
 /// Why this stopping node has to stay, the most urgent reason first; empty if it may exit. The stop
