@@ -598,10 +598,13 @@ impl World {
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
     fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
-        // A leadership transfer no longer counts once any node leads in its epoch or a later one.
+        // A leadership transfer no longer counts once any node has begun its epoch or a later one since.
         let announced = &self.invariants.announcements;
-        let open =
-            |transfer: &SentTransfer| announced.iter().all(|entry| entry.epoch < transfer.epoch);
+        let open = |transfer: &SentTransfer| {
+            announced
+                .iter()
+                .all(|entry| entry.epoch < transfer.epoch || entry.at < transfer.sent_at)
+        };
         let recent = |transfer: &&SentTransfer| {
             transfer.to == host && self.now - transfer.sent_at < TRANSFER_WINDOW && open(transfer)
         };
