@@ -91,7 +91,7 @@ fn a_sidecar_that_hears_its_leader_before_its_redis_keeps_the_stored_lineage() {
             if w.invariants.transfers.len() == 3 {
                 w.send_external_order(C, RedisOrder::Detach);
             }
-            w.admin_request(from, AdminRequest::Switchover { to: None });
+            w.admin_request(from, AdminRequest::Switchover { to: Some(w.hosts[to].ip) });
             w.expect(5 * SEC, "the master moves", |w| w.leads(to));
             w.run_for(2 * SEC);
         }

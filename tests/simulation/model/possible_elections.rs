@@ -95,7 +95,8 @@ impl World {
         let is_lost = |host: &&Host| {
             let is_on_disk =
                 self.config.persistence == Some(Fsync::Always) && host.volume.record.is_some();
-            !host.witness && !is_on_disk && !(host.redis.alive && host.redis.counts_for_sync())
+            let is_in_memory = host.redis.alive && host.redis.counts_for_sync();
+            !(host.witness || is_on_disk || is_in_memory)
         };
         members.filter(is_lost).count()
     }
