@@ -183,13 +183,15 @@ fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
             _ => return None,
         }));
     }
-    // The master's own node sees a demotion even if this leader cannot reach that Redis. After an undone
-    // switchover, its report may still show the stream from before the promotion.
+    // The master's own node sees a restart or a demotion even if this leader cannot reach that Redis.
+    // After an undone switchover, its report may still show the stream from before the promotion.
     let earlier = facts.watched_info_of(&leadership.master).map(|info| info.replid2);
-    let followers = facts.heartbeats().filter(|(_, _, it)| it.follows(&leadership));
-    let mut reported = followers.filter_map(|(_, _, it)| Some(it.copy?.info));
-    if reported.any(|it| it.run_id == run_id && is_demoted(it) && Some(it.replid) != earlier) {
-        return Some(format!("the master {addr} was demoted"));
+    let mut beside =
+        facts.heartbeats().filter(|(_, _, it)| it.redis == Some(addr) && it.follows(&leadership));
+    if let Some(info) = beside.find_map(|(_, _, it)| Some(it.copy?.info))
+        && (info.run_id != run_id || (is_demoted(info) && Some(info.replid) != earlier))
+    {
+        return Some(format!("the master {addr} was restarted or demoted"));
     }
     // The permanent connection may still lead to the previous master, whose state says nothing
     // about this one.

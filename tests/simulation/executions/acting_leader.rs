@@ -257,7 +257,7 @@ fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() 
     });
 }
 
-/// The acting leader cannot reach its master, so only the master's own node sees the demotion.
+/// The acting leader cannot reach its master, so only the master's own node sees the demotion or the restart.
 /// Clients would get `READONLY` until `--redis-timeout` is over.
 #[test]
 fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
@@ -272,7 +272,10 @@ fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
         // It may also have got replication ids that the leader has never seen.
         (0..w.config.seed % 3)
             .for_each(|_| w.send_external_order(A, RedisOrder::DetachForFullSync));
-        w.start_sidecar(A);
+        if w.config.seed % 2 == 1 {
+            w.crash_redis(A);
+        }
+        w.start_node(A);
         w.expect(2 * SEC, "a master serves", |w| {
             (A..=C).any(|master| w.is_master(master) && w.routes_to(A, master))
         });
