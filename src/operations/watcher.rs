@@ -118,7 +118,9 @@ impl Watcher {
             .copies
             .iter()
             .filter(|(_, copy)| copy.in_sync && copy.info.replid == master.info.replid);
-        (holders.count() > view.required_copies.max(1) as usize).then_some(true)
+        // Another master has copied the data, even if the importing node is gone.
+        let own = usize::from(master.info.run_id != self.run_id && view.required_copies == 0);
+        (holders.count() + own > view.required_copies.max(1) as usize).then_some(true)
     }
 
     async fn probe_imported_copy(&self, servers: &mut impl WatchedServers) -> ImportedCopy {
