@@ -248,6 +248,34 @@ fn a_marker_of_an_older_epoch_confirms_nothing() {
     run_scenario(3, one_sync_replica, late_marker);
 }
 
+/// The leader announces an epoch for a switchover, and falls silent. A follower that has promised that
+/// epoch still follows in the old one, but must confirm nothing there any more.
+#[test]
+fn a_member_that_has_promised_a_later_epoch_confirms_nothing() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, reader, requester] = leader_first(w, [A, B, C]);
+        w.write_some(leader, 5);
+        let leadership = w.running_sidecar(leader).observed.leadership.expect("it leads");
+        w.delay_frames(reader, leader, 100 * MS);
+        w.delay_frames(requester, leader, 100 * MS);
+        w.admin_request(leader, AdminRequest::Switchover { to: None });
+        w.expect(SEC, "it promises", |w| {
+            w.running_sidecar(reader).observed.epoch > leadership.epoch
+        });
+        w.freeze_sidecar(leader, 500 * MS);
+        let sidecar = w.running_sidecar(requester);
+        let (node, incarnation, run_id) =
+            (sidecar.me, sidecar.incarnation, leadership.master.run_id);
+        let marker = Marker { node, incarnation, epoch: leadership.epoch, run_id, number: 1 << 40 };
+        let (before, replid) = (w.invariants.confirmations, w.hosts[reader].redis.replid);
+        let generation = w.running_sidecar(reader).generation;
+        assert_eq!(w.running_sidecar(reader).observed.leadership, Some(leadership));
+        w.deliver(reader, generation, Input::Marker { marker, position: Some((replid, 0)) });
+        assert_eq!(w.invariants.confirmations, before);
+    });
+}
+
 /// The master executes some writes late, after markers that were sent later than the marker behind
 /// them. Then it is cut off.
 pub fn overtaken_writes(w: &mut World) {

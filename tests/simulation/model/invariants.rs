@@ -558,8 +558,8 @@ impl World {
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
         if let Some(master) = master.filter(|it| self.hosts[*it].redis.alive && predecessor.is_none())
             && !self.excuses_missing_vote(host, other)
-            // That node may just have followed the leader of another side of a split brain.
-            && !(self.config.quorum < 2 && self.leads(master) && self.excuses_ignorance(host, master))
+            // That node may also reach another side of a split brain, and use its master.
+            && !(self.config.quorum < 2 && self.net.is_stable(self.now, other, master, 0) && self.excuses_ignorance(host, master))
         {
             self.record_violation("INV-31", host, || {
                 format!("promoted, but {host_name} has its route open")
