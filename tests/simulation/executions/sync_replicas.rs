@@ -261,7 +261,7 @@ fn a_member_that_has_promised_a_later_epoch_confirms_nothing() {
         w.delay_frames(requester, leader, 100 * MS);
         w.admin_request(leader, AdminRequest::Switchover { to: None });
         w.expect(SEC, "it promises", |w| {
-            w.running_sidecar(reader).observed.epoch > leadership.epoch
+            w.running_sidecar(reader).heartbeat_epoch > leadership.epoch
         });
         w.freeze_sidecar(leader, 500 * MS);
         let sidecar = w.running_sidecar(requester);

@@ -105,7 +105,7 @@ pub struct Sidecar {
     /// The highest epoch of any of its routes.
     pub(crate) routed_epoch: Epoch,
     /// The epoch in its newest heartbeat.
-    pub(crate) heartbeat_epoch: Epoch,
+    pub heartbeat_epoch: Epoch,
     /// The sequence number of its newest heartbeat.
     pub heartbeat_seq: u64,
 }
