@@ -126,7 +126,7 @@ impl<const D: usize> Hive<D> {
         self.tell_lists(state);
         self.confirm(state, NEW_K);
         self.confirm(state, W);
-        // Once nothing is left to write or to publish, it no longer matters who is a master.
+        // Once nothing is left to write or to publish, it no longer matters which member is a master.
         if state.shared.writes > self.other_writes && !self.is_k_to_change(state) {
             state.members.iter_mut().for_each(|member| member.leads = 0);
         }

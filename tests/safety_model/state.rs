@@ -20,7 +20,7 @@ pub struct Hive<const D: usize> {
     pub epochs: Epoch,
     /// The number of writes besides w.
     pub other_writes: u8,
-    /// How often a memory is lost in a run. `None` sets no limit but that of the page.
+    /// How often a memory is lost in a run. `None` leaves only the page's limit.
     pub losses: Option<u8>,
     /// Whether a vote may be lost after it was cast, a request may expire, and a candidate may
     /// request a number again that it has forgotten. The first two only leave higher promises and
@@ -106,7 +106,7 @@ pub const NEW_K: usize = 1;
 #[derive(Clone, Copy, Default, PartialEq, Hash)]
 pub struct Shared {
     pub requested: Epochs,
-    /// For each request, the highest rank that a voter has reported above that of the candidate.
+    /// For each request, the highest rank that a voter has reported above the candidate's rank.
     pub best: [Rank; MAX_EPOCHS],
     pub streams: [Option<Stream>; MAX_EPOCHS],
     pub markers: [Option<Marker>; 2],

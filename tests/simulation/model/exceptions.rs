@@ -167,7 +167,7 @@ exceptions! {
         MIGRATE: "**Send no writes to the hive before the cutover has ended**, because the \
             imported data replaces them.",
     }
-    /// A Redis that has begun to load a restore or an import gives up the data that it has.
+    /// A Redis that has begun to load a restore or an import discards the data that it has.
     AbandonedLoad {
         TRANSFERS: "| 3. Its Redis loads the file | continue | the replica copies the data of its \
             master again |",
@@ -194,7 +194,7 @@ exceptions! {
     OrderByHand {
         MAINTENANCE: "Otherwise redis-hive reverts your change or elects a new leader.",
     }
-    /// A person has given up the writes of some members.
+    /// A person has discarded the writes of some members.
     StartWithout {
         VOLUMES: "That needs a quorum, and loses the writes that only this member had",
     }
