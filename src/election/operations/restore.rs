@@ -416,7 +416,7 @@ impl Election {
             _ if !is_held && master.is_some() => {
                 // The data may return from a volume, and wins if no client has written meanwhile. Or the
                 // master has it, and this node has missed the promotions that would show that.
-                let version = master.and_then(|it| it.term).map(|term| term.data_version);
+                let version = copies.iter().filter_map(|it| Some(it.term?.data_version)).max();
                 let may_have_it =
                     restored.data_version > 0 && version >= Some(restored.data_version);
                 match self.facts.settings.persistence || may_have_it {
