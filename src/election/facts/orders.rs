@@ -48,6 +48,11 @@ impl OrderTracker {
         self.pending.map(|pending| pending.order)
     }
 
+    /// Whether the local Redis is about to follow a master, whatever its last `INFO` says.
+    pub(crate) fn is_attaching(&self) -> bool {
+        matches!(self.pending(), Some(RedisOrder::Follow(_)))
+    }
+
     /// Notes that a switchover has sent an order to the local Redis, which replaces any unanswered
     /// one.
     pub(crate) fn record_switchover_order(&mut self, order: RedisOrder) {

@@ -567,7 +567,7 @@ impl Election {
     /// Detaches the local Redis so that its copy cannot change any more, as the voters have done
     /// with theirs (4.6b).
     fn detach_for_promotion(&mut self) {
-        if !self.facts.local.is_detached() {
+        if !self.facts.local.is_detached() || self.facts.orders.is_attaching() {
             self.report_phase(Phase::Freeze);
             self.send_local_order(RedisOrder::Detach);
         }

@@ -250,7 +250,8 @@ impl Election {
         // paused. So it need not be detached.
         let rescuing = self.facts.orders.pending() == Some(RedisOrder::Rescue);
         let needs_detach = |info: &ReplicationInfo| {
-            !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()
+            let may_change = !info.is_detached() || self.facts.orders.is_attaching();
+            may_change && !info.loading && !info.is_loading_from_sidecar()
         };
         if !rescuing && self.facts.local.responsive_info().is_some_and(|info| needs_detach(&info)) {
             self.report_phase(Phase::Freeze);

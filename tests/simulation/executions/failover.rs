@@ -281,3 +281,23 @@ fn no_node_reports_a_failover_as_planned() {
         assert_eq!(take_master_changes(w), [(B, false), (C, false)]);
     });
 }
+
+/// A new master dies while the voter's order to follow it is unanswered. The voter's last `INFO` still
+/// shows a detached Redis, but it must detach it again, or its promotion fails.
+#[test]
+fn a_candidate_detaches_a_redis_that_is_about_to_follow() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.hosts.iter_mut().for_each(|host| host.command_delay = 40 * MS);
+        let is_attaching = |w: &World, host| {
+            w.running_sidecar(host).has_pending_order(|it| matches!(it, RedisOrder::Follow(_)))
+        };
+        w.crash_redis(A);
+        w.crash_sidecar(A);
+        w.expect(3 * SEC, "the voter follows", |w| is_attaching(w, B) || is_attaching(w, C));
+        let (voter, winner) = if is_attaching(w, B) { (B, C) } else { (C, B) };
+        w.crash_redis(winner);
+        w.crash_sidecar(winner);
+        w.expect(2 * SEC, "the voter is promoted", |w| w.is_master(voter));
+    });
+}
