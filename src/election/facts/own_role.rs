@@ -10,6 +10,8 @@ pub(crate) struct OwnRole {
     since: Time,
     last_leadership: Option<Leadership>,
     leader_lost_at: Time,
+    /// Whether the previous role was `Starting`.
+    has_just_started: bool,
     leaderless_since: WallTime,
     /// The epoch of the newest leadership, and since when this node has known it.
     epoch: (Epoch, Time),
@@ -26,6 +28,7 @@ impl Facts {
         let own = leadership.filter(|_| kind == NodeRole::Leader);
         let master_term = own.and_then(|own| self.term_of(own.master.run_id));
         let (now, role) = (self.clock.awake(), &mut self.role);
+        role.has_just_started = role.kind == NodeRole::Starting;
         (role.kind, role.since, role.master_term) = (kind, now, master_term);
         if kind == NodeRole::Candidate {
             role.leaderless_since = self.clock.wall();
@@ -62,6 +65,7 @@ impl OwnRole {
             since: now,
             last_leadership: None,
             leader_lost_at: now,
+            has_just_started: false,
             leaderless_since: wall,
             epoch: (Epoch(0), now),
             master_term: None,
@@ -85,6 +89,11 @@ impl OwnRole {
     /// When this node became a candidate, if it is one.
     pub(crate) fn candidate_since(&self) -> Option<Time> {
         (self.kind == NodeRole::Candidate).then_some(self.since)
+    }
+
+    /// Like [`Self::candidate_since`], but `None` if this node has had no leader since it started or woke.
+    pub(crate) fn candidate_after_leader_since(&self) -> Option<Time> {
+        self.candidate_since().filter(|_| !self.has_just_started)
     }
 
     /// When this node became the leader, if it is.

@@ -397,7 +397,7 @@ fn should_detach_with_leader(facts: &Facts, pause: &PauseState, info: &Replicati
 fn is_upstream_silent_or_foreign(facts: &Facts) -> bool {
     let attached = facts.local.info().filter(ReplicationInfo::is_attached);
     let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
-    let since = facts.role.candidate_since().unwrap_or(facts.clock.woke_at());
+    let since = facts.role.candidate_after_leader_since().unwrap_or(facts.clock.woke_at());
     match facts.probed_since(upstream, since) {
         Some(RedisState::Up(info)) => !facts.belongs_to_hive(upstream, &info),
         Some(RedisState::Busy) | None => false,

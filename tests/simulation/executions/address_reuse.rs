@@ -34,6 +34,23 @@ fn no_replica_copies_a_foreign_redis_at_the_masters_address() {
     });
 }
 
+/// B's sidecar starts while its master is silent. The end of its startup must not begin the wait for
+/// that master again.
+#[test]
+fn a_starting_node_waits_for_a_silent_master_only_once() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let expected = w.data(B);
+        w.crash_sidecar(B);
+        w.freeze_sidecar(C, 3 * SEC);
+        w.power_off(A);
+        w.start_sidecar(B);
+        w.expect(1_300 * MS, "B detaches its Redis", |w| w.is_detached(B));
+        w.run_for(3 * SEC);
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
 /// A foreign Redis takes the address of the vanished master while B's sidecar has just restarted
 /// and has neither DNS nor a peer. That sidecar must detach its Redis from the silent master by
 /// itself.
