@@ -98,6 +98,8 @@ pub struct Invariants {
     copied_strangers: BTreeSet<usize>,
     /// A Redis without a running sidecar has copied a restore or an import from its former master.
     pub(crate) has_unguarded_load: bool,
+    /// The hosts whose sidecar has missed their last full sync, and so cannot tell what they hold.
+    unguarded_copies: BTreeSet<usize>,
     two_masters_since: Option<Micros>,
     /// How often the periodic checks have run.
     rounds: u64,
@@ -598,12 +600,12 @@ impl World {
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
     fn predecessor(&self, host: usize) -> Option<usize> {
         let addr = self.redis_addr(host);
-        // A leadership transfer no longer counts once any node has begun its epoch or a later one since.
+        // A leadership transfer no longer counts once any node has begun its epoch or a later one since,
+        // unless the news is still on its way.
         let announced = &self.invariants.announcements;
         let open = |transfer: &SentTransfer| {
-            announced
-                .iter()
-                .all(|entry| entry.epoch < transfer.epoch || entry.at < transfer.sent_at)
+            let mut known = announced.iter().filter(|it| it.host == host || self.now - it.at > MS);
+            known.all(|entry| entry.epoch < transfer.epoch || entry.at < transfer.sent_at)
         };
         let recent = |transfer: &&SentTransfer| {
             transfer.to == host && self.now - transfer.sent_at < TRANSFER_WINDOW && open(transfer)
@@ -706,6 +708,10 @@ impl World {
         }
         self.invariants.has_unguarded_load |=
             self.hosts[source].redis.follows_loader() && !self.is_awake(host);
+        let was_unguarded = self.invariants.unguarded_copies.remove(&host);
+        if !self.is_awake(host) {
+            self.invariants.unguarded_copies.insert(host);
+        }
         let (redis, host_name) = (&self.hosts[host].redis, host_name(source));
         let (own_data, other_data) = (redis.data, sync.data);
         let lost = self.history.acked_missing_from(own_data, other_data);
@@ -716,8 +722,12 @@ impl World {
             return;
         }
         let invariant = if self.replaces(own_data, other_data) {
-            let is_excused =
-                self.excuses_lost_restore(host, other_data) || self.excuses_unguarded_sync(host);
+            let is_excused = self.excuses_lost_restore(host, other_data)
+                || self.excuses_unguarded_sync(host)
+                || self.excuses(
+                    Exception::RestoredCopyLost,
+                    was_unguarded && self.config.sync_replicas == 0,
+                );
             (!is_excused).then_some("INV-48")
         } else if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
