@@ -7,6 +7,8 @@ use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
+use crate::executions::{leader_first, one_sync_replica};
+
 /// Gives the address of the vanished host A to a foreign Redis.
 fn foreign_redis_replaces_a(w: &mut World, kind: ForeignRedis) {
     let ip = std::mem::replace(&mut w.hosts[A].ip, host_ip(100, A));
@@ -34,20 +36,18 @@ fn no_replica_copies_a_foreign_redis_at_the_masters_address() {
     });
 }
 
-/// B's sidecar starts while its master is silent. The end of its startup must not begin the wait for
-/// that master again.
+/// A sidecar wakes while its master is silent, and has no quorum for an election. The end of its
+/// startup must not begin the wait for that master again.
 #[test]
 fn a_starting_node_waits_for_a_silent_master_only_once() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
-        let expected = w.data(B);
-        w.crash_sidecar(B);
-        w.freeze_sidecar(C, 3 * SEC);
-        w.power_off(A);
-        w.start_sidecar(B);
-        w.expect(1_300 * MS, "B detaches its Redis", |w| w.is_detached(B));
-        w.run_for(3 * SEC);
-        w.assert_converges_to(5 * SEC, expected);
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, replica, other] = leader_first(w, [A, B, C]);
+        w.freeze_sidecar(replica, 2 * SEC);
+        w.freeze_sidecar(other, 4 * SEC);
+        w.power_off(leader);
+        w.run_for(2 * SEC);
+        w.expect(1_300 * MS, "it detaches its Redis", |w| w.is_detached(replica));
     });
 }
 

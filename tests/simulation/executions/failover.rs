@@ -288,7 +288,7 @@ fn no_node_reports_a_failover_as_planned() {
 fn a_candidate_detaches_a_redis_that_is_about_to_follow() {
     run_scenario(3, default_config, |w| {
         w.start_hive();
-        w.hosts.iter_mut().for_each(|host| host.command_delay = 40 * MS);
+        w.hosts.iter_mut().for_each(|host| host.order_delay = 40 * MS);
         let is_attaching = |w: &World, host| {
             w.running_sidecar(host).has_pending_order(|it| matches!(it, RedisOrder::Follow(_)))
         };
