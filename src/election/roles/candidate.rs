@@ -425,7 +425,8 @@ impl Election {
             self.actions.push(Action::LiftFence);
         }
         // A busy Redis would otherwise be promoted later, when another one may be the master.
-        if candidacy.is_promoting() {
+        // A stored copy only gets its lineage and its term when it is seen as a master (rule 9.3).
+        if candidacy.is_promoting() && self.facts.volume.promotion().is_none() {
             self.send_local_order(RedisOrder::Detach);
         }
         let withdrawal = VoteRequestWithdrawal { epoch: candidacy.epoch(), better_candidate };
