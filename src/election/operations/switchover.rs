@@ -404,6 +404,14 @@ impl Election {
             !switchover.needs_all_held(&self.facts)
                 && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
         });
+        // A node that has returned since the request may have got a lease.
+        let has_returned = |it: &Switchover| {
+            it.needs_all_held(&self.facts)
+                && self.facts.reachable().any(|(node, ..)| !it.held_peers.contains(&node))
+        };
+        if self.role.switchover().is_some_and(has_returned) {
+            return self.broadcast_hold(now);
+        }
         if !self.routing.is_applied() {
             return;
         }
