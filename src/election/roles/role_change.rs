@@ -11,7 +11,7 @@ use crate::journal_events::{EventKind, Phase};
 use crate::roles::candidate::CandidateState;
 use crate::roles::leader::LeaderState;
 use crate::roles::role::{Role, TransitionReason};
-use crate::rules::{CountEvent, cold_start};
+use crate::rules::{CountEvent, cold_start, ranking};
 use crate::{
     Action, Cause, Election, Epoch, Leadership, Master, NodeId, RedisOrder, RedisRole, Route,
     RunId, Settings,
@@ -206,6 +206,10 @@ impl Election {
         let reason = format!("leads with master {}: {description}", master.addr);
         self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
         if master.addr == self.facts.settings.redis {
+            // Also a Redis that is the master already keeps the term by which it has won.
+            let copy = self.facts.local.copy().filter(|_| transferred.is_none());
+            let term = copy.and_then(|it| ranking::order(&self.facts).known_term(&it));
+            self.facts.local.raise_term(term);
             self.facts.local.become_master(master.lineage);
             self.sync.record(CountEvent::Won);
         }
