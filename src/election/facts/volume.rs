@@ -249,6 +249,11 @@ impl Volume {
         self.ordered_at
     }
 
+    /// Counts the time for which orders have failed from `now`.
+    pub(crate) fn restart_failure_timer(&mut self, now: Time) {
+        self.unsuccessful.iter_mut().for_each(|(since, _)| *since = now);
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.unsuccessful.is_some()
     }

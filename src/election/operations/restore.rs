@@ -341,6 +341,8 @@ impl Election {
                 self.sync.record(CountEvent::Won);
                 // No leader would hand over to a node that has failed as master a moment ago.
                 self.facts.orders.forget_failed_promotion();
+                // Nor to one whose disk has failed, and only a master's record would show that it works.
+                self.facts.volume.restart_failure_timer(self.facts.now());
             }
             let (replid, master_replids, served_at) = (info.replid, Vec::new(), self.facts.now());
             self.operations.pending = None;
