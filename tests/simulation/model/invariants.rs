@@ -1017,7 +1017,9 @@ impl World {
         let may_be_late = ordered || self.config.sync_replicas > 0;
         let is_replaced =
             |at: usize| self.replaces(self.data(at), self.history.dataset_after(write));
-        if self.excuses(Exception::LateReply, may_be_late && master.is_some_and(held))
+        // If the newer master has ended meanwhile, its successor will be one of the other copies.
+        let is_kept = master.map_or_else(|| (0..self.hosts.len()).any(held), held);
+        if self.excuses(Exception::LateReply, may_be_late && is_kept)
             || self
                 .excuses(Exception::ReplacedOnPurpose, ordered && master.is_some_and(is_replaced))
         {
