@@ -404,14 +404,6 @@ impl Election {
             !switchover.needs_all_held(&self.facts)
                 && now.since(switchover.started_at) >= self.facts.settings.stretch(HOLD_ACK_TIMEOUT)
         });
-        // A node that has returned since the request may have got a lease.
-        let has_returned = |it: &Switchover| {
-            it.needs_all_held(&self.facts)
-                && self.facts.reachable().any(|(node, ..)| !it.held_peers.contains(&node))
-        };
-        if self.role.switchover().is_some_and(has_returned) {
-            return self.broadcast_hold(now);
-        }
         if !self.routing.is_applied() {
             return;
         }
@@ -432,6 +424,13 @@ impl Election {
             if self.facts.peer_copy(switchover.successor).is_some_and(|it| it.info.is_attached()) {
                 let reason = String::from("it has given up the restored data");
                 return self.roll_back_switchover(reason, false);
+            }
+            // A node that has returned since the request to hold may have got a lease.
+            let has_returned =
+                self.facts.reachable().any(|(node, ..)| !switchover.held_peers.contains(&node));
+            if has_returned && switchover.needs_all_held(&self.facts) {
+                self.broadcast_hold(now);
+                return None;
             }
             // With `--sync-replicas` the transfer waits until the members have stored the epoch.
             // The result stays, so that the next tick tries again.
