@@ -216,6 +216,10 @@ const CLIENT_SUBCOMMANDS: &[SentinelCommand] =
             }
         }),
         SentinelCommand::new("setinfo", 4, handle_setinfo),
+        SentinelCommand::new("tracking", -3, handle_ignored_switch),
+        SentinelCommand::new("no-evict", 3, handle_ignored_switch),
+        SentinelCommand::new("no-touch", 3, handle_ignored_switch),
+        SentinelCommand::new("capa", -3, |_, _, r| r.simple("OK")),
     ];
 
 /// The table is searched in order, so the most frequent subcommands come first.
@@ -226,6 +230,9 @@ const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
     SentinelCommand::new("replicas", 3, handle_replicas),
     SentinelCommand::new("slaves", 3, handle_replicas),
     SentinelCommand::new("sentinels", 3, handle_sentinels),
+    SentinelCommand::new("get-primary-addr-by-name", 3, handle_get_master_addr),
+    SentinelCommand::new("primaries", 2, handle_masters),
+    SentinelCommand::new("primary", 3, handle_master),
     SentinelCommand::new("ckquorum", 3, handle_ckquorum),
     SentinelCommand::new("myid", 2, |s, _, r| r.bulk(&s.shared.settings.id)),
     SentinelCommand::new("pending-scripts", 2, |_, _, r| r.array(0)),
@@ -353,7 +360,7 @@ fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
 
 fn handle_ping(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     if args.len() > 1 {
-        return reply.error("ERR wrong number of arguments for 'ping' command");
+        return reply_wrong_arity("ping", reply);
     }
     let message = args.first();
     if session.subscriptions.is_subscribed() && !reply.is_resp3() {
@@ -471,6 +478,15 @@ fn handle_setinfo(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWr
         reply.simple("OK");
     } else {
         reply.error(&format!("ERR Unrecognized option '{}'", truncate_for_error(option)));
+    }
+}
+
+/// `CLIENT TRACKING ON|OFF` and similar settings. They have no effect on a port without keys, but
+/// libraries such as rueidis send them on every connection, and give up if one is refused.
+fn handle_ignored_switch(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    match args[0].to_ascii_lowercase().as_slice() {
+        b"on" | b"off" => reply.simple("OK"),
+        _ => reply.error("ERR syntax error"),
     }
 }
 

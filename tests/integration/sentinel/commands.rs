@@ -74,6 +74,8 @@ fn connections_are_set_up_as_with_redis() {
             ("client getname", "$-1|"),
             ("client setname me", "+OK|"),
             ("client getname", "$2|me|"),
+            ("client no-touch on", "+OK|"),
+            ("client capa redirect", "+OK|"),
             ("client setinfo lib-name x", "+OK|"),
             ("client setinfo lib-age x", "-ERR Unrecognized option 'lib-age'|"),
             (

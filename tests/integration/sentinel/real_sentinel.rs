@@ -1,4 +1,4 @@
-//! The replies of the Sentinel port have the same fields as those of a real Sentinel.
+//! The replies of the Sentinel port have the same types and fields as those of a real Sentinel.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use hive_test_support::client::connect_with_timeout;
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::find_redis;
+use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::ChildGuard;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::wait;
@@ -134,6 +134,81 @@ fn the_fields_are_those_of_a_real_sentinel() {
     }
     assert_same_info(our_port, real.port);
     assert_same_fields_when_down(&mut real, &port);
+}
+
+/// What client libraries send to a Sentinel with their various options, and some mistakes.
+const LIBRARY_REQUESTS: &[&str] = &[
+    "PING",
+    "ROLE",
+    "INFO SERVER",
+    "CLIENT ID",
+    "CLIENT SETNAME shop",
+    "CLIENT SETINFO LIB-NAME go-redis(,go1.26)",
+    "CLIENT SETINFO LIB-VER 9.24.0",
+    "CLIENT TRACKING ON",
+    "CLIENT TRACKING ON OPTIN",
+    "CLIENT TRACKING ON OPTOUT NOLOOP",
+    "CLIENT TRACKING ON PREFIX a: PREFIX b: BCAST",
+    "client tracking off",
+    "CLIENT TRACKING",
+    "CLIENT TRACKING MAYBE",
+    "CLIENT NO-EVICT ON",
+    "CLIENT NO-EVICT MAYBE",
+    "CLIENT MAINT_NOTIFICATIONS ON",
+    "SELECT 1",
+    "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster",
+    "SENTINEL GET-MASTER-ADDR-BY-NAME other",
+    "SENTINEL MASTER mymaster",
+    "SENTINEL MASTERS",
+    "SENTINEL MYID",
+];
+
+const VALKEY_REQUESTS: &[&str] = &[
+    "SENTINEL GET-PRIMARY-ADDR-BY-NAME mymaster",
+    "SENTINEL GET-PRIMARY-ADDR-BY-NAME other",
+    "SENTINEL PRIMARY mymaster",
+    "SENTINEL PRIMARY other",
+    "SENTINEL PRIMARY",
+    "SENTINEL PRIMARIES",
+];
+
+/// The reply on a new connection, without the strings and numbers that differ between servers.
+fn reply_shape(port: u16, protocol: &str, request: &str) -> String {
+    fn shape(value: &Value) -> String {
+        match value {
+            Value::Int(_) => "integer".to_owned(),
+            // Our `INFO` is a verbatim string in RESP3, like that of a Redis. Libraries read both.
+            Value::BulkString(_) | Value::VerbatimString { .. } => "string".to_owned(),
+            Value::Array(all) => format!("{:?}", all.iter().map(shape).collect::<Vec<_>>()),
+            Value::Map(_) => field_names(value).join(" "),
+            other => format!("{other:?}"),
+        }
+    }
+    let mut connection =
+        connect_with_timeout(([127, 0, 0, 1], port).into(), TIMEOUT).expect("the port listens");
+    let _: Value = send(&mut connection, &["HELLO", protocol]).expect("a known protocol");
+    let args: Vec<_> = request.split(' ').collect();
+    send(&mut connection, &args).map_or_else(|error| error.to_string(), |reply| shape(&reply))
+}
+
+#[test]
+fn libraries_get_the_replies_of_the_newest_sentinels() {
+    let ours = TestSentinel::start();
+    ours.sentinel.publish(healthy_topology(1));
+    for (server, own_requests) in [("redis-8.8", &[][..]), ("valkey-9.1", VALKEY_REQUESTS)] {
+        let Some(binary) = find_server(server) else { continue };
+        let real = RealSentinel::start(&binary);
+        wait::until("the Sentinel answers", || real.query(&["PING"]) != Value::Nil);
+        for request in LIBRARY_REQUESTS.iter().chain(own_requests) {
+            for protocol in ["2", "3"] {
+                assert_eq!(
+                    reply_shape(ours.sentinel.addr.port(), protocol, request),
+                    reply_shape(real.port, protocol, request),
+                    "{server}, RESP{protocol}: {request}"
+                );
+            }
+        }
+    }
 }
 
 /// A real Sentinel has every line of our `INFO` but `redis_hive_version`, and our section
