@@ -27,6 +27,7 @@ use hive_status::chart_history::ChartHistory;
 use hive_status::{Liveness, Status};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, sleep_until};
 
 use super::journal::JournalRecorder;
 use super::marker_publisher::MarkerService;
@@ -123,6 +124,7 @@ impl Node {
     pub async fn run_until_stopped(&mut self) {
         while !self.poll_shutdown() {
             let deadline = self.deadline();
+            let announce_at = self.announcer.as_ref().and_then(SentinelAnnouncer::deadline);
             tokio::select! {
                 biased;
                 _ = self.terminate.recv() => self.handle_stop_signal(),
@@ -148,7 +150,10 @@ impl Node {
                     self.route_publisher.add_connection(stream, buffered);
                 }
                 () = self.timer.wait_until(deadline) => self.process_pending().await,
-                () = tokio::time::sleep(DRAIN_POLL_INTERVAL), if self.shutdown.is_draining() => {}
+                () = sleep_until(announce_at.unwrap_or(deadline).into()), if announce_at.is_some() => {
+                    self.announce();
+                }
+                () = sleep(DRAIN_POLL_INTERVAL), if self.shutdown.is_draining() => {}
             }
         }
     }
@@ -239,9 +244,13 @@ impl Node {
             self.journal.record_events(events, &self.election.status(), clocks.now);
             self.status_published_at = None;
         }
-        if std::mem::take(&mut self.route_changed)
-            && let Some(announcer) = &mut self.announcer
-        {
+        if std::mem::take(&mut self.route_changed) {
+            self.announce();
+        }
+    }
+
+    fn announce(&mut self) {
+        if let Some(announcer) = &mut self.announcer {
             announcer.publish(&self.election.status());
         }
     }

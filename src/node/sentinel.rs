@@ -2,7 +2,7 @@
 //! Sentinel topology, and disconnects the clients that Sentinel has sent directly to a Redis that
 //! is no longer the master.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use hive_config::{Announce, Config};
 use hive_election::{
     ElectionStatus, Incarnation, NodeId, PeerState, RedisAddr, RedisRole, ReplicationInfo, Route,
 };
+use hive_net::ShortLimit;
 use hive_proxy::ClientLister;
 use hive_redis::DirectClients;
 use hive_redis::client::{RedisAccess, StreamingError};
@@ -25,6 +26,9 @@ use super::status::redis_socket_addr;
 
 /// The length of the Sentinel port's accept queue.
 const SENTINEL_BACKLOG: i32 = 1024;
+/// How long after a switchover the old leader is still announced, so that its proxy can answer the
+/// requests that it has held. A stopping node accepts clients for longer than that.
+const ANNOUNCE_DELAY: ShortLimit = ShortLimit::from_millis(500);
 /// How long after a change of the master the clients that are connected directly to the old master
 /// are disconnected. Proxies may wait half a second for its late replies, and must not be cut off.
 const DIRECT_CLOSE_DELAY: Duration = Duration::from_millis(700);
@@ -72,13 +76,49 @@ impl SentinelAnnouncer {
             sentinel_port: sentinel_config.port,
             proxy_port: config.proxy_port,
             read_port: config.read_port,
-            sentinel_ids: BTreeMap::new(),
+            announced: AnnouncedNode::default(),
         };
         Ok(Some(SentinelAnnouncer { sentinel: hive_sentinel::start(listener, settings)?, builder }))
     }
 
     pub fn publish(&mut self, view: &ElectionStatus) {
-        self.sentinel.publish(self.builder.build(view));
+        self.sentinel.publish(self.builder.build(view, Instant::now()));
+    }
+
+    /// When the topology must be published again. All nodes have to name a new leader at the same
+    /// moment, because a client may get `+switch-master` from one node and then ask another.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.builder.announced.kept_until
+    }
+}
+
+/// The node whose write port is announced as the master with `--sentinel-announce proxy`.
+///
+/// That is the leader, because it is alive even if the master's sidecar is not, and all nodes name
+/// the same one. But when go-redis learns of another address, it closes its connections and repeats
+/// their open requests, which the proxy executes too. So the old leader, whose write port keeps
+/// working, stays announced during a switchover and for [`ANNOUNCE_DELAY`] afterwards.
+#[derive(Default)]
+struct AnnouncedNode {
+    node: Option<NodeId>,
+    was_holding: bool,
+    kept_until: Option<Instant>,
+}
+
+impl AnnouncedNode {
+    /// `leader` is the leader that has announced the master of the current route.
+    fn update(&mut self, view: &ElectionStatus, leader: Option<NodeId>, now: Instant) {
+        let is_holding = matches!(view.route, Route::HoldAtMaster { .. });
+        if std::mem::replace(&mut self.was_holding, is_holding) || is_holding {
+            self.kept_until = Some(now + ANNOUNCE_DELAY.get());
+        }
+        self.kept_until.take_if(|until| now >= *until);
+        let is_reachable = |node| {
+            node == view.me || view.peers.iter().any(|peer| peer.node == node && peer.reachable)
+        };
+        if self.kept_until.is_none() || !self.node.is_some_and(is_reachable) {
+            self.node = leader;
+        }
     }
 }
 
@@ -94,15 +134,13 @@ struct TopologyBuilder {
     sentinel_port: u16,
     proxy_port: u16,
     read_port: Option<u16>,
-    /// The Sentinel ids of the other nodes, cached because each one is a hash.
-    sentinel_ids: BTreeMap<NodeId, String>,
+    announced: AnnouncedNode,
 }
 
 impl TopologyBuilder {
-    fn build(&mut self, view: &ElectionStatus) -> Topology {
-        self.update_sentinel_ids(&view.peers);
+    fn build(&mut self, view: &ElectionStatus, now: Instant) -> Topology {
         Topology {
-            master: self.master(view),
+            master: self.master(view, now),
             replicas: self
                 .local_replica(view)
                 .into_iter()
@@ -112,29 +150,22 @@ impl TopologyBuilder {
         }
     }
 
-    /// Adds the ids of new peers, and forgets the ids of nodes that are gone.
-    fn update_sentinel_ids(&mut self, peers: &[PeerState]) {
-        for node in peers.iter().map(|peer| peer.node) {
-            self.sentinel_ids.entry(node).or_insert_with(|| sentinel_id(&self.hive_name, node));
-        }
-        if self.sentinel_ids.len() > peers.len() {
-            self.sentinel_ids.retain(|node, _| peers.iter().any(|peer| peer.node == *node));
-        }
-    }
-
     /// The master to which this node forwards clients.
-    fn master(&self, view: &ElectionStatus) -> Option<TopologyMaster> {
+    fn master(&mut self, view: &ElectionStatus, now: Instant) -> Option<TopologyMaster> {
         let (Route::Forward { epoch, master, run_id }
         | Route::HoldAtMaster { epoch, master, run_id }) = view.route
         else {
+            // The master is lost, so the next leader is announced without a delay.
+            self.announced = AnnouncedNode::default();
             return None;
         };
-        let leadership = view.leadership.filter(|leadership| leadership.epoch == epoch)?;
+        let leader = view.leadership.filter(|it| it.epoch == epoch).map(|it| it.leader);
         let addr = match self.announce {
-            Announce::Master => redis_socket_addr(master),
-            // Announce the leader's proxy: the leader is alive even if the master's sidecar is not,
-            // and all nodes name the same leader.
-            Announce::Proxy => SocketAddr::new(leadership.leader.ip, self.proxy_port),
+            Announce::Master => leader.map(|_| redis_socket_addr(master))?,
+            Announce::Proxy => {
+                self.announced.update(view, leader, now);
+                SocketAddr::new(self.announced.node?.ip, self.proxy_port)
+            }
         };
         let instance = sentinel_instance(addr, run_id.to_string(), true, Duration::ZERO);
         Some(TopologyMaster { instance, redis: master, epoch: epoch.0 })
@@ -191,7 +222,7 @@ impl TopologyBuilder {
     /// Every other node is announced as a Sentinel.
     fn peer_sentinel(&self, peer: &PeerState) -> TopologyInstance {
         let addr = SocketAddr::new(peer.node.ip, self.sentinel_port);
-        let id = self.sentinel_ids.get(&peer.node).cloned().unwrap_or_default();
+        let id = sentinel_id(&self.hive_name, peer.node);
         sentinel_instance(addr, id, peer.reachable, peer.silent_for)
     }
 }
@@ -361,7 +392,7 @@ mod tests {
             sentinel_port: 26379,
             proxy_port: 6380,
             read_port,
-            sentinel_ids: BTreeMap::new(),
+            announced: AnnouncedNode::default(),
         }
     }
 
@@ -370,7 +401,7 @@ mod tests {
         read_port: Option<u16>,
         view: &ElectionStatus,
     ) -> (String, Vec<String>) {
-        let topology = builder(announce, read_port).build(view);
+        let topology = builder(announce, read_port).build(view, Instant::now());
         let master = topology.master.map(|master| master.instance.addr.to_string());
         let replicas = topology.replicas.iter().map(|replica| replica.instance.addr.to_string());
         (master.unwrap_or_default(), replicas.collect())
@@ -404,7 +435,7 @@ mod tests {
         let mut view = election_status(2, 2);
         (view.peers[0].reachable, view.peers[1].redis_responsive) = (false, false);
         let mut builder = builder(Announce::Master, None);
-        let topology = builder.build(&view);
+        let topology = builder.build(&view, Instant::now());
         let up = |replica: &TopologyReplica| {
             (replica.sidecar_reachable, replica.instance.up, replica.link_up)
         };
@@ -417,8 +448,53 @@ mod tests {
         assert_eq!(topology.sentinels[0].id, sentinel_id("shop", node_id(2)));
         assert_eq!(topology.sentinels[0].id.len(), 40);
         view.peers.remove(0);
-        assert_eq!(builder.build(&view).sentinels.len(), 2);
-        assert_eq!(builder.sentinel_ids.len(), 2, "a removed node is forgotten");
+        assert_eq!(builder.build(&view, Instant::now()).sentinels.len(), 2);
+    }
+
+    fn holding(leader: u8) -> ElectionStatus {
+        let view = election_status(leader, leader);
+        let Route::Forward { epoch, master, run_id } = view.route else { panic!("{view:?}") };
+        ElectionStatus { route: Route::HoldAtMaster { epoch, master, run_id }, ..view }
+    }
+
+    /// Node 2 leads and begins a switchover. Each step has the time since then, the view at that
+    /// time, and the node that must be announced.
+    #[track_caller]
+    fn assert_announced(announce: Announce, steps: &[(Duration, ElectionStatus, Option<u8>)]) {
+        let (mut builder, start) = (builder(announce, None), Instant::now());
+        builder.build(&holding(2), start);
+        for (step, (elapsed, view, expected)) in steps.iter().enumerate() {
+            let now = start + *elapsed;
+            let ip = builder.build(view, now).master.map(|master| master.instance.addr.ip());
+            assert_eq!(ip, expected.map(|host| node_id(host).ip), "step {step}");
+            let deadline = builder.announced.kept_until;
+            assert!(deadline.is_none_or(|at| at > now), "step {step}: the event loop would spin");
+        }
+    }
+
+    #[test]
+    fn the_old_leader_is_announced_until_it_has_answered_the_held_requests() {
+        let delay = ANNOUNCE_DELAY.get();
+        let steps = [
+            (delay, ElectionStatus { leadership: None, ..holding(2) }, Some(2)),
+            (2 * delay, holding(3), Some(2)),
+            (4 * delay, election_status(3, 3), Some(2)),
+            (5 * delay - Duration::from_millis(1), election_status(3, 3), Some(2)),
+            (5 * delay, election_status(3, 3), Some(3)),
+        ];
+        assert_announced(Announce::Proxy, &steps);
+    }
+
+    #[test]
+    fn an_address_that_may_not_take_writes_is_replaced_at_once() {
+        let at_once = Duration::ZERO;
+        assert_announced(Announce::Master, &[(at_once, election_status(3, 3), Some(3))]);
+        let mut old_leader_died = election_status(3, 3);
+        old_leader_died.peers[0].reachable = false;
+        assert_announced(Announce::Proxy, &[(at_once, old_leader_died, Some(3))]);
+        let master_died = ElectionStatus { route: Route::Hold, ..election_status(2, 2) };
+        let failover = [(at_once, master_died, None), (at_once, holding(3), Some(3))];
+        assert_announced(Announce::Proxy, &failover);
     }
 
     /// The order of the two events varies: in a switchover the old master becomes a replica before

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use hive_local::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
 use hive_test_support::client::{Auth, ClientConfig, password_auth};
@@ -27,7 +28,24 @@ fn the_endpoints_of_the_nodes_are_announced() {
     let Some(mut hive) = Hive::with_flags(3, &flags) else { return };
     let before = hive.wait_until_stable();
     wait_for_topology(&hive, before.master, PROXY_PORT, READ_PORT);
-    let after = switch_over(&mut hive, before);
+    let mut clients = [1, 2, 3].map(|host| open(&hive, sentinel_addr(&hive, host)));
+    let mut subscribers = clients.each_mut().map(Connection::as_pubsub);
+    for subscriber in &mut subscribers {
+        subscriber.subscribe(&["+odown", "+switch-master"]).expect("the node accepts a subscriber");
+    }
+    let started_at = Instant::now();
+    let after = std::thread::scope(|scope| {
+        for mut subscriber in subscribers {
+            scope.spawn(move || {
+                let event = subscriber.get_message().expect("an event");
+                assert_eq!(event.get_channel_name(), "+switch-master", "the master is never down");
+                // go-redis repeats the requests that are still held when this event arrives.
+                assert!(started_at.elapsed() >= Duration::from_millis(500), "announced too early");
+            });
+        }
+        switch_over(&mut hive, before)
+    });
+    wait_for_topology(&hive, after.master, PROXY_PORT, READ_PORT);
     assert_failover_is_published(&mut hive, after.master, PROXY_PORT);
 }
 
