@@ -2,6 +2,10 @@
 {{- if and .Values.auth.redisPassword .Values.auth.hiveSecret }}
 {{- /* A file ends with a line end. Applications that get the password as a variable would take it for a part of it. */}}
 {{- $password := regexReplaceAll "[\r\n]+$" .Values.auth.redisPassword "" }}
+{{- /* During a rotation there are several lines, and clients need the first one, as start-redis.sh reads it. */}}
+{{- $lineEnd := contains "\n" $password | ternary "\n" "\r" }}
+{{- $first := splitList $lineEnd $password | first | trimSuffix "\r" | trimPrefix "\ufeff" }}
+{{- $usedKeys := append (values .Values.auth.keys) (include "redis-hive.exporterPasswordsKey" .) }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -10,8 +14,10 @@ type: Opaque
 stringData:
   {{ .Values.auth.keys.redisPassword | quote }}: {{ $password | quote }}
   {{ .Values.auth.keys.hiveSecret | quote }}: {{ .Values.auth.hiveSecret | quote }}
+  {{- if not (has "application-password" $usedKeys) }}
+  "application-password": {{ $first | quote }}
+  {{- end }}
   {{- if and .Values.exporter.enabled (include "redis-hive.exporterPasswordsKey" .) }}
-  {{- $first := splitList "\n" $password | first | trimSuffix "\r" }}
   {{ include "redis-hive.exporterPasswordsKey" . | quote }}: {{ dict (include "redis-hive.exporterTarget" .) $first | toRawJson | quote }}
   {{- end }}
 {{- end }}

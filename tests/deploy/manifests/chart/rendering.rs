@@ -104,6 +104,17 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
         ("Secret/redis-hive", "/stringData/redis-password", r#""p\"w""#),
         ("Secret/redis-hive", "/stringData/hive-secret", "\"0123456789abcdef\""),
     ]),
+    // Applications get the first password of a rotation, under a key that no value renames.
+    (r#"auth: {redisPassword: "new\r\nold\r\n", hiveSecret: 0123456789abcdef, keys: {redisPassword: mine}}"#, KUBE_VERSION, &[
+        ("Secret/redis-hive", "/stringData/application-password", "\"new\""),
+    ]),
+    (r#"auth: {redisPassword: "\uFEFFnew\rold\r", hiveSecret: 0123456789abcdef}"#, KUBE_VERSION, &[
+        ("Secret/redis-hive", "/stringData/application-password", "\"new\""),
+    ]),
+    // A key that the user has given this name keeps its content.
+    (r#"auth: {redisPassword: "new\nold", hiveSecret: 0123456789abcdef, keys: {redisPassword: application-password}}"#, KUBE_VERSION, &[
+        ("Secret/redis-hive", "/stringData/application-password", r#""new\nold""#),
+    ]),
     // The line end of a password file that was written by `echo` is removed.
     ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true, passwordsKey: exporter-passwords.json}}", KUBE_VERSION, &[
         ("Secret/redis-hive", "/stringData/redis-password", "\"p \""),
