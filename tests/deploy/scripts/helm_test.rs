@@ -39,7 +39,7 @@ fn start_server(flags: &[&str]) -> Option<RedisServer> {
 fn the_script_writes_and_reads() {
     let Some(server) = start_server(&[]) else { return };
     // The password file may lack its line end, and has two passwords during a rotation.
-    for end in ["", "\n", "\r\n", "\nnext\n"] {
+    for end in ["", "\n", "\r\n", "\r", "\nnext\n", "\rnext\r"] {
         let file = format!("{PASSWORD}{end}");
         let Some(output) = run_test_script(&server, &file) else { return };
         let printed = String::from_utf8_lossy(&output.stdout);

@@ -549,8 +549,8 @@ const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
     ("one\ntwo", &["one", "two"]),
     ("one\r\ntwo\r\n", &["one", "two"]),
     ("one\n\n\r\ntwo\n\n", &["one", "two"]),
-    // A CR belongs to the password unless it is directly before an LF.
-    ("one\r\r\ntwo\r", &["one\r", "two\r"]),
+    // Only the CR directly before an LF belongs to the line end.
+    ("one\r\r\ntw\ro", &["one\r", "tw\ro"]),
     (" one \n\ttwo", &[" one ", "\ttwo"]),
     ("one\ntwo\nthree\nfour\n", &["one", "two", "three", "four"]),
     ("one\ntwo\nthree\nfour\nfive\n", &[]),
@@ -604,6 +604,25 @@ fn the_script_and_the_sidecar_read_the_same_passwords() {
         container.write("secrets/redis-password", file);
         let used = sidecar_passwords(&container.dir.join("secrets/redis-password"));
         assert_eq!(used, *passwords, "the sidecar: {file:?}");
+    }
+}
+
+/// Released nodes take a lone CR for a part of the password, so that form stays the first one.
+#[test]
+fn a_lone_carriage_return_ends_a_password() {
+    for (file, passwords) in [
+        ("one\r", "one\r,one"),
+        ("one\ntwo\r", "one,two\r,two"),
+        ("one\rtwo", "one\rtwo,one,two"),
+        ("one\r\r \rtwo\r", "one\r\r \rtwo\r,one,two,one\r\r \rtwo"),
+        ("\u{feff}one\r", "one\r,\u{feff}one\r,one"),
+        ("one\n\r", "one"),
+        ("one\n \r", "one"),
+    ] {
+        for mode in [Mode::Hive, Mode::Cluster] {
+            let accepted = script_passwords(mode, file.as_bytes()).expect("passwords");
+            assert_eq!(accepted.join(","), passwords, "{file:?}");
+        }
     }
 }
 

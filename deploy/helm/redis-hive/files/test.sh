@@ -15,10 +15,13 @@ key="redis-hive-test:$(hostname):$$"
 
 cli=$(command -v redis-cli || command -v valkey-cli)
 if [ -n "${PASSWORD_FILE-}" ]; then
-    # A last line without an end is a line too. A line may end as on Windows.
+    # A last line without an end is a line too. Lines end with LF or CRLF, or with CR in a file without LF.
     if IFS= read -r REDISCLI_AUTH <"$PASSWORD_FILE"; then
         REDISCLI_AUTH=${REDISCLI_AUTH%"$(printf '\r')"}
+    else
+        REDISCLI_AUTH=${REDISCLI_AUTH%%"$(printf '\r')"*}
     fi
+    REDISCLI_AUTH=${REDISCLI_AUTH#"$(printf '\357\273\277')"}
     export REDISCLI_AUTH
 fi
 set --

@@ -232,8 +232,21 @@ read_passwords() {
     [ "$count" -le "$passwords_max" ] || fail_hive "$password_file holds more than $passwords_max passwords"
     # Nodes of earlier versions take the mark for a part of the password.
     [ -z "$marked" ] || accept "$marked"
-    # Earlier nodes of a cluster drop a carriage return at the end of the file.
-    ! is_cluster || [ "$line" = "${line%"$carriage_return"}" ] || take "${line%"$carriage_return"}"
+    take_without_carriage_returns "${line#"$byte_order_mark"}"
+}
+
+# A carriage return ends the last line, and every line of a file without a line feed. Nodes of earlier versions take it
+# for a part of the password, so that form stays the first one, with which Redis logs in to them.
+take_without_carriage_returns() { # WHAT FOLLOWS THE LAST LINE FEED
+    rest=${1%"$carriage_return"}
+    if [ "$lines" -eq 1 ] && [ "$rest" != "${rest#*"$carriage_return"}" ]; then
+        unsplit=$rest$carriage_return
+        while [ -n "$unsplit" ]; do
+            take "${unsplit%%"$carriage_return"*}"
+            unsplit=${unsplit#*"$carriage_return"}
+        done
+    fi
+    [ "$rest" = "$1" ] || take "$rest"
 }
 
 take() { # LINE
@@ -248,7 +261,7 @@ take() { # LINE
     fi
     case $lines:$1 in
     # Further down a line of blanks is a slip, and would let everybody in.
-    1:* | *:*[![:blank:]]*) accept "$1" ;;
+    1:* | *:*[![:space:]]*) accept "$1" ;;
     esac
 }
 
