@@ -27,8 +27,12 @@ use crate::report::{REPORT_VERSION, RedisState, Refusal, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
 
-/// How long an open node stays after its last slot has gone, so that its clients are redirected.
+/// A stopping node that is no longer needed stays until it has redirected no client for this long.
+/// Lettuce and Redisson keep sending commands to the old master until their next refresh, and those
+/// commands would wait for a pod that is gone.
 const REDIRECT_TIME: Duration = Duration::from_secs(2);
+/// The limit of that stay, because some clients never refresh.
+const MAX_REDIRECT_TIME: Duration = Duration::from_secs(20);
 /// How often the cause of a wait is looked for, which costs a login at the master.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(2);
 /// A Redis that ends may close its connections before its ports, and would then count as silent.
@@ -150,6 +154,7 @@ impl Sidecar {
 
     async fn run(mut self) {
         let mut dispensable_since = None;
+        let (mut redirects, mut redirected_at) = (None, Instant::now());
         loop {
             let now = Instant::now();
             let me = self.turn().await;
@@ -157,9 +162,16 @@ impl Sidecar {
             if let Some(stop_time) = stop_time.filter(|_| me.stopping) {
                 let may_stop = self.last_decision.may_stop;
                 dispensable_since = may_stop.then(|| dispensable_since.unwrap_or(now));
-                let stay = if me.is_open() { REDIRECT_TIME } else { Duration::ZERO };
-                if dispensable_since.is_some_and(|since| since.elapsed() >= stay) {
-                    return;
+                if let Some(since) = dispensable_since {
+                    if !me.is_open() || since.elapsed() >= MAX_REDIRECT_TIME {
+                        return;
+                    }
+                    let count = self.redis.count_redirects().await;
+                    if count != redirects {
+                        (redirects, redirected_at) = (count, now);
+                    } else if since.max(redirected_at).elapsed() >= REDIRECT_TIME {
+                        return;
+                    }
                 }
                 if stop_time.elapsed() >= self.settings.last_copy_timeout {
                     if !may_stop {

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
@@ -16,7 +16,7 @@ use hive_test_support::process::{ChildGuard, exe, stretched_limits};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, options, state_of};
+use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options, state_of};
 
 #[track_caller]
 fn wait_for_page(cluster: &Cluster, node: usize, path: &str, expected: &str) {
@@ -115,6 +115,22 @@ fn a_signal_to_all_pods_loses_nothing() {
     cluster.start_all();
     cluster.wait_until_complete();
     cluster.assert_has(&written.acked);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_stopping_master_stays_for_a_client_that_it_still_redirects_but_not_for_ever() {
+    let Some(options) = options(&["HIVE_LAST_COPY_TIMEOUT=1h"]) else { return };
+    let mut cluster = Cluster::formed(options);
+    let ((master, _), key) = (cluster.roles(0), key_of(0, 3, "key"));
+    let stopped_at = Instant::now();
+    cluster.nodes[master].processes(NodePart::Sidecar).for_each(|it| it.terminate());
+    wait::within("the sidecar ends", LIMIT, || {
+        let reply = cluster.query::<bool>(master, &["EXISTS", &key]);
+        reply.is_err_and(|error| error.code() == Some("MOVED"))
+            && !cluster.nodes[master].is_running(NodePart::Sidecar)
+    });
+    assert!(stopped_at.elapsed() >= Duration::from_secs(20), "{:?}", stopped_at.elapsed());
 }
 
 #[test]

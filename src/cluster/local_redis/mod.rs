@@ -152,6 +152,14 @@ impl LocalRedis {
         self.unsafe_settings.as_ref().map(|(_, problems)| problems.clone()).unwrap_or_default()
     }
 
+    /// How often Redis has answered `MOVED`; `None` if it does not reply.
+    pub async fn count_redirects(&self) -> Option<u64> {
+        let reply = timeout(REPLY_TIMEOUT.get(), self.connection()?.query(&["INFO", "errorstats"]));
+        Some(
+            Fields::of_info(&text(reply.await.ok()?).ok()?).parts("errorstat_MOVED", "count").sum(),
+        )
+    }
+
     /// The problems of the files with passwords and certificates.
     pub fn credential_problems(&self) -> impl Iterator<Item = Problem> {
         self.access.problems(SystemTime::now()).into_iter().chain(self.certificates.problem.clone())
