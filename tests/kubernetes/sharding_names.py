@@ -23,7 +23,8 @@ from redis.exceptions import AskError, RedisError
 from scenario import PASSWORD, TIMEOUT, documented, kubectl, list_pods, refusal_of, run, run_documented, wait_until
 from sharding import HELM_UPGRADE, NAME, PODS, main, pod_ids, uninstall, upgrade, wait_until_complete, wanted_shards
 
-CLIENT_PAGE = "docs/connect/cluster.md"
+CLUSTER_PAGE = "docs/connect/cluster.md"
+CLIENT_PAGE = "docs/connect/python.md"
 STARTUP_NODE = f'ClusterNode("{NAME}", 6379)'
 # The longest write in seconds. The client retries, so a name that leads to a pod's old address shows here, and only
 # later as an error.
@@ -37,6 +38,9 @@ DNS_ANNOTATION = "external-dns.alpha.kubernetes.io/hostname"
 OUTSIDE_ADDRESS = "10.90.0.100"
 # This machine routes for the outside network.
 GATEWAY = "10.90.0.11"
+# Runs a command in the pod of sharding-client.yaml. On a busy machine, the WebSocket of kubectl can time out for good.
+IN_POD = ["env", "KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false",
+          "kubectl", "exec", "--namespace=default", "--stdin", "client", "--"]
 
 
 def create_certificate(*names: str) -> None:
@@ -67,7 +71,7 @@ def roll_out(*values: str) -> None:
 
 def documented_settings(old: str = STARTUP_NODE, new: str = STARTUP_NODE) -> str:
     """The manual's code that defines `client`, with one replacement."""
-    code = documented(CLIENT_PAGE, "redis-py", "python")[0]
+    code = documented(CLIENT_PAGE, "A cluster", "python")[0]
     if code.count(old) != 1:
         sys.exit(f"FAILED: the settings for redis-py in {CLIENT_PAGE} must have {old} once")
     return code.replace(old, new)
@@ -213,20 +217,17 @@ def from_pod() -> None:
     kubectl("apply", "--namespace=default", f"--filename={Path(__file__).with_name('sharding-client.yaml')}")
     install()
     kubectl("wait", "--namespace=default", "--for=condition=Ready", "pod/client", f"--timeout={TIMEOUT}s")
-    # On a busy machine, the WebSocket of kubectl can time out and stay broken.
-    in_pod = ["env", "KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false",
-              "kubectl", "exec", "--namespace=default", "--stdin", "client", "--"]
-    with client_command(in_pod, documented_settings() + "client.ping(target_nodes='primaries')\n") as command:
+    with client_command(IN_POD, documented_settings() + "client.ping(target_nodes='primaries')\n") as command:
         if "IP address mismatch" not in (error := refusal_of(*command)):
             sys.exit(f"FAILED: expected that the manual's client refuses an address: {error}")
     by_name, by_address = rf"{NAME}-\d-\d\.{PEERS}:6379", r"10\.91\.\d\.\d+:6379"
     lenient = documented_settings("ssl=True,", "ssl=True, ssl_check_hostname=False,")
-    with running_client(in_pod, lenient) as client:
+    with running_client(IN_POD, lenient) as client:
         client.step("names are switched on", lambda: switch_names(True), by_name)
-    with running_client(in_pod, documented_settings()) as client:
+    with running_client(IN_POD, documented_settings()) as client:
         client.step("from a pod: rollout", lambda: roll_out("podAnnotations.restarted=once"), by_name)
         client.step("from a pod: 3 to 4 shards", lambda: upgrade("shards=4"), by_name)
-    with running_client(in_pod, lenient) as client:
+    with running_client(IN_POD, lenient) as client:
         client.step("names are switched off", lambda: switch_names(False), by_address)
     kubectl("delete", "--namespace=default", "pod/client")
     uninstall()
@@ -326,7 +327,7 @@ def through_node_ports(outside: list[str], hosts: Path) -> None:
 def from_outside() -> None:
     create_certificate(NAME, OUTSIDE_DOMAIN, f"*.{OUTSIDE_DOMAIN}")
     # These blocks write the files with the values.
-    run_documented(CLIENT_PAGE, "From outside Kubernetes")
+    run_documented(CLUSTER_PAGE, "From outside Kubernetes")
     hosts = Path("hosts").resolve()
     hosts.touch()
     outside = create_outside_network(hosts)

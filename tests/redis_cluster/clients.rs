@@ -1,4 +1,4 @@
-//! redis-py, ioredis and node-redis, with exactly the settings of docs/connect/cluster.md.
+//! redis-py, ioredis and node-redis, with exactly the settings that the manual gives for a cluster.
 //!
 //! The network behaves as in Kubernetes: clients know only the name of a Service, and the address
 //! of a pod that is gone drops all packets.
@@ -24,13 +24,14 @@ use rcgen::CertificateParams;
 
 use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_network, options};
 
-const PAGE: &str = include_str!("../../docs/connect/cluster.md");
+const PYTHON_PAGE: &str = include_str!("../../docs/connect/python.md");
+const JAVASCRIPT_PAGE: &str = include_str!("../../docs/connect/javascript.md");
 const LIBRARIES: [&str; 3] = ["redis-py", "ioredis", "node-redis"];
 const SERVICE: &str = "redis-hive-cluster";
 const POD_DOMAIN: &str = "redis-hive-cluster-peers.default.svc.cluster.local";
 const PASSWORD: &str = "sesame";
 
-/// The page promises that a client writes again this long after the cluster takes writes.
+/// The manual promises that a client writes again this long after the cluster takes writes.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two writes. No write waits for another, as in an application with many users.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -41,6 +42,16 @@ const SOME_WRITES: usize = 40;
 
 fn script() -> PathBuf {
     repo_root().join("tests/redis_cluster/clients/run")
+}
+
+/// Joins the code blocks that follow a line such as `<!-- tested: LIBRARY hive cluster -->`.
+fn documented_settings(page: &str, library: &str) -> String {
+    let marker = format!("<!-- tested: {library} ");
+    let is_for_cluster = |text: &&str| text.lines().next().is_some_and(|it| it.contains("cluster"));
+    let sections = page.split(&marker).skip(1).filter(is_for_cluster);
+    let code: String = sections.map(|section| code_blocks(section).remove(0).text).collect();
+    assert!(!code.is_empty(), "the manual has settings for {library} with a cluster");
+    code
 }
 
 /// A cluster with what Kubernetes adds: names, a Service, and a new address for each new pod.
@@ -227,10 +238,12 @@ struct Application {
 
 impl Application {
     fn start(library: &'static str, pods: &Pods) -> Application {
-        let (_, section) = PAGE.split_once(&format!("\n### {library}\n")).expect("a heading");
-        let block = code_blocks(section).remove(0);
-        let lines = block.text.lines().filter(|it| pods.has_tls || !it.ends_with("only with TLS"));
-        let (dir, name) = (temp_dir(), if block.info == "js" { "client.mjs" } else { "client.py" });
+        let (page, name) = match library {
+            "redis-py" => (PYTHON_PAGE, "client.py"),
+            _ => (JAVASCRIPT_PAGE, "client.mjs"),
+        };
+        let (dir, code) = (temp_dir(), documented_settings(page, library));
+        let lines = code.lines().filter(|it| pods.has_tls || !it.ends_with("only with TLS"));
         let settings = dir.write(name, lines.map(|it| format!("{it}\n")).collect::<String>());
         if pods.has_tls {
             std::fs::copy(pods.dir.join("ca.crt"), dir.join("ca.crt")).expect("a file");
