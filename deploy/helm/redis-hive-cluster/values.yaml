@@ -92,8 +92,13 @@ tls:
     issuerRef: {}
     # -- More DNS names or IP addresses for the certificate
     extraNames: []
-    # -- DNS domain of Kubernetes, for the full names of the Service and the pods. `hostnames.enabled` uses it too
+    # -- DNS domain of Kubernetes, for the full names of the Service and the pods. `podServices` and `hostnames` use it too
     clusterDomain: cluster.local
+
+podServices:
+  # -- Recommended. Each pod gets a ClusterIP Service, and redirects name it as `POD.NAMESPACE.svc.cluster.local`, so clients keep
+  # valid addresses through a rollout. It takes precedence over `hostnames.enabled`, and `external.enabled` over both
+  enabled: false
 
 hostnames:
   # -- Redirects name a pod `POD.NAME-peers.NAMESPACE.svc.cluster.local` instead of by its address, as clients with TLS need it

@@ -5,6 +5,8 @@ upgradeCheck:
 monitoring:
   rules:
     runbook: ""
+podServices:
+  enabled: false
 hostnames:
   enabled: false
 external:

@@ -4,10 +4,30 @@
 {pod}.{{ include "redis-hive.fullname" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.tls.certManager.clusterDomain }}
 {{- end -}}
 
+{{- define "redis-hive-cluster.serviceHostname" -}}
+{pod}.{{ .Release.Namespace }}.svc.{{ .Values.tls.certManager.clusterDomain }}
+{{- end -}}
+
+{{/* Empty unless the pods need the Services of `podServices`. After that value is switched off, old pods still announce them
+until the rollout ends, so a later upgrade removes them. A rollout replaces the pod with the ordinal 0 last. */}}
+{{- define "redis-hive-cluster.needsPodServices" -}}
+{{- if .Values.podServices.enabled -}}
+true
+{{- else if and (not .Values.external.enabled) (lookup "v1" "Service" .Release.Namespace (printf "%s-0-0" (include "redis-hive.fullname" .))) -}}
+{{- $announced := include "redis-hive-cluster.serviceHostname" . | replace "{pod}" "$(HIVE_POD_NAME)" | quote -}}
+{{- range include "redis-hive-cluster.shardCount" . | int | until -}}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d-0" (include "redis-hive.fullname" $) .) -}}
+{{- if contains $announced (toJson $pod) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The pattern of the names in redirects; empty if they have addresses. */}}
 {{- define "redis-hive-cluster.hostname" -}}
 {{- if .Values.external.enabled -}}
 {{- .Values.external.hostname -}}
+{{- else if .Values.podServices.enabled -}}
+{{- include "redis-hive-cluster.serviceHostname" . -}}
 {{- else if .Values.hostnames.enabled -}}
 {{- include "redis-hive-cluster.innerHostname" . -}}
 {{- end -}}
@@ -30,9 +50,9 @@
 {{- with regexFind `(?im)^[ \t]*["']?cluster-announce-client-ipv[46]` $config -}}
 {{- fail (printf "redis.config: remove %s: the cluster never forms with it. For clients outside of Kubernetes, set external.enabled" (trim .)) -}}
 {{- end -}}
-{{- if or .Values.external.enabled .Values.hostnames.enabled -}}
+{{- if or .Values.external.enabled .Values.podServices.enabled .Values.hostnames.enabled -}}
 {{- with regexFind `(?im)^[ \t]*["']?cluster-(preferred-endpoint-type|announce-(hostname|(client-)?(tls-)?port))` $config -}}
-{{- fail (printf "redis.config: remove %s: with hostnames.enabled or external.enabled, the chart decides what redirects contain" (trim .)) -}}
+{{- fail (printf "redis.config: remove %s: with podServices.enabled, hostnames.enabled or external.enabled, the chart decides what redirects contain" (trim .)) -}}
 {{- end -}}
 {{- end -}}
 {{- with .Values.external.hostname -}}

@@ -87,6 +87,9 @@ spec:
         {{- if $values.external.enabled }}
         # The name leads to a Service, which keeps its address. Only its load balancer has to learn of a new pod.
         - {name: HIVE_HOSTNAME_TTL, value: {{ int $values.external.waitSeconds }}s}
+        {{- else if $values.podServices.enabled }}
+        # The name leads to a Service, which keeps its address. Only kube-proxy has to learn of a new pod.
+        - {name: HIVE_HOSTNAME_TTL, value: 5s}
         {{- end }}
         {{- with concat (include "redis-hive.usersEnv" $root | fromYamlArray) $values.hive.extraEnv }}
         {{- toYaml . | nindent 8 }}

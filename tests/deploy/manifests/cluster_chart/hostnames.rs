@@ -8,6 +8,7 @@ use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind};
 
 const NAMES: &str = "{hostnames: {enabled: true}, tls: {certManager: {enabled: true}}}";
+const SERVICES: &str = "{podServices: {enabled: true}, hostnames: {enabled: true}}";
 const PORTS: &str =
     "external: {enabled: true, hostname: example.com, firstPort: 30000, type: NodePort}";
 
@@ -36,6 +37,7 @@ fn both_containers_get_the_name_of_their_pod_only_if_a_value_asks_for_it() {
         ("external: {waitSeconds: 120}", None, None),
         (PORTS, Some("example.com".to_owned()), Some("0s")),
         (NAMES, Some(format!("{NAME}-1-1.{NAME}-peers.shop.svc.cluster.local")), None),
+        (SERVICES, Some(format!("{NAME}-1-1.shop.svc.cluster.local")), Some("5s")),
         (ALL_FEATURES, Some(format!("{NAME}-1-1.redis.example.com")), Some("120s")),
     ] {
         let Some(objects) = objects(values) else { return };
@@ -66,6 +68,42 @@ fn one_certificate_covers_all_sizes_and_the_names_before_they_are_on() {
     let volume =
         as_slice(&pod["volumes"]).iter().find(|it| it["name"] == "tls").expect("TLS is on");
     assert_eq!(volume["secret"]["secretName"], certificate(&names)["secretName"]);
+}
+
+#[test]
+fn the_service_of_a_pod_stays_inside_and_the_certificate_names_no_other_service() {
+    let values = "{podServices: {enabled: true}, shards: 1, drainingShards: 1, \
+                  tls: {certManager: {enabled: true}}, external: {annotations: {unused: text}}}";
+    let Some(objects) = objects(values) else { return };
+    let pods = ["-0-0", "-0-1", "-1-0", "-1-1"];
+    for pod in pods {
+        let service = object(&objects, "Service", pod);
+        let mut selector = object(&objects, "Service", "")["spec"]["selector"].clone();
+        selector["statefulset.kubernetes.io/pod-name"] = format!("{NAME}{pod}").into();
+        let expected = json!({
+            "type": "ClusterIP", "publishNotReadyAddresses": true, "selector": selector,
+            "ports": [{"name": "tcp-redis", "port": 6379, "targetPort": 6379, "protocol": "TCP"}],
+        });
+        assert_eq!(service["spec"], expected);
+        assert!(service["metadata"]["annotations"]["unused"].is_null());
+    }
+    let names = as_slice(&object(&objects, "Certificate", "")["spec"]["dnsNames"]);
+    assert_eq!(names[5..], pods.map(|pod| format!("{NAME}{pod}.shop.svc.cluster.local")));
+}
+
+#[test]
+fn the_services_of_the_pods_stay_while_a_pod_announces_one() {
+    let Some(helm) = newest_helm() else { return };
+    for (values_of_last_pod, stays) in [(SERVICES, true), (NAMES, false)] {
+        let Some(objects) = objects(values_of_last_pod) else { return };
+        let pod = object(&objects, "StatefulSet", "-0")["spec"]["template"].to_string();
+        let pod = serde_json::from_str(&pod.replace(".shop.", ".default.")).unwrap();
+        let running = existing_object("services", "mine-0-0", json!({})).into_iter();
+        let running = running.chain(existing_object("pods", "mine-2-0", pod)).collect();
+        let values = "fullnameOverride: mine";
+        let text = render_chart_beside(&helm, &cluster_chart_dir(), running, values, None).unwrap();
+        assert_eq!(text.contains("pod-name: mine-1-1"), stays);
+    }
 }
 
 #[test]
