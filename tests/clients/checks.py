@@ -37,9 +37,9 @@ class Checks:
             self.that(description, True)
 
 
-def try_wait(condition):
-    """Polls `condition` and returns its first true value, or None after `TIMEOUT`."""
-    deadline = time.monotonic() + TIMEOUT
+def try_wait(condition, timeout=TIMEOUT):
+    """Polls `condition` and returns its first true value, or None after `timeout`."""
+    deadline = time.monotonic() + timeout
     while not (value := condition()):
         if time.monotonic() > deadline:
             return None

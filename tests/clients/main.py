@@ -16,7 +16,9 @@ from parts import (
     features,
     job_queues,
     jobs,
+    lint,
     notifications,
+    outages,
     relaxed_timeout,
     sentinel,
     sharding,
@@ -24,6 +26,7 @@ from parts import (
 )
 
 PARTS = {
+    "lint": lint.run,
     "connect": connect.run,
     "features": features.run,
     "switchover": switchover.run,
@@ -34,6 +37,8 @@ PARTS = {
     "jobs": jobs.run,
     "sentinel": sentinel.run,
     "twemproxy": sharding.run_twemproxy,
+    "hive-outages": outages.run_with_hive,
+    "cluster-outages": outages.run_with_cluster,
     "job-queues": job_queues.run,
 }
 # The last part needs Ruby and much CPU time, so it runs only when it is named.

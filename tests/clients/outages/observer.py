@@ -1,0 +1,109 @@
+"""Runs applications through an event, and judges what they have seen by the promises of the manual."""
+
+import time
+from dataclasses import dataclass
+
+from checks import try_wait
+from outages.application import Application, Gap, Outcome, longest_gap
+from outages.variants import Variant
+
+PLANNED_EVENTS = ("switchover", "rollout")
+EVENTS = (*PLANNED_EVENTS, "killed-master", "frozen-master", "dead-machine")
+# The promises, in seconds.
+MAX_PLANNED_GAP = 3
+MAX_RECOVERY = 10
+WAIT_FOR_FROZEN_REDIS = {("spring-boot", "message"), ("go-redis", "message"), ("rueidis", "pop")}
+# A client may stop only when it next uses a connection, so it has to work this long after an event too.
+SETTLING_TIME = 3
+# Java needs seconds of CPU time to start, and the servers must not starve meanwhile.
+CONCURRENT_STARTS = 3
+START_TIMEOUT = 180
+
+
+@dataclass
+class Result:
+    variant: Variant
+    event: str
+    # How long the servers took no writes, in seconds.
+    outage: float
+    outcome: Outcome
+
+    def limit(self, role):
+        if self.event in PLANNED_EVENTS:
+            return MAX_PLANNED_GAP if role == "write" else MAX_RECOVERY
+        # A hive's failover is included, unless it has to wait for --redis-timeout.
+        is_slow = self.variant.is_cluster or self.event == "frozen-master"
+        return MAX_RECOVERY + (self.outage if is_slow else 0)
+
+    def slow_roles(self):
+        return [role for role, gap in self.outcome.gaps.items() if gap > Gap(False, self.limit(role))]
+
+    def is_promised(self, role):
+        """Whether docs/reference/client-outages.md says that this role recovers in time."""
+        library, way, settings = self.variant.library, self.variant.way, self.variant.settings
+        if settings == "defaults":
+            is_java_or_go = self.variant.language in ("java", "go")
+            return is_java_or_go and (way, self.event, role) == ("pod-services", "rollout", "write")
+        # The kernel of a frozen Redis keeps its connections alive, and a cluster has no proxy that would close them.
+        if self.variant.is_cluster and self.event == "frozen-master":
+            return (library, role) not in WAIT_FOR_FROZEN_REDIS
+        return True
+
+    def broken_promises(self):
+        broken = [f"{role} is too slow" for role in self.slow_roles() if self.is_promised(role)]
+        # After a crash, asynchronous replication may lose the last writes.
+        return [*broken, "writes are lost"] if self.event in PLANNED_EVENTS and self.outcome.lost else broken
+
+
+class Observer:
+    """`launcher` precedes the command of each application."""
+
+    def __init__(self, variants, feeder, launcher):
+        self.variants, self.feeder, self.launcher = variants, feeder, launcher
+        self.applications = {}
+
+    def start_applications(self):
+        """Starts the applications that do not run, and waits until all their roles work."""
+        missing = [variant for variant in self.variants if variant not in self.applications]
+        for first in range(0, len(missing), CONCURRENT_STARTS):
+            group = [Application(variant, self.launcher) for variant in missing[first : first + CONCURRENT_STARTS]]
+            self.applications |= {each.variant: each for each in group}
+            self.feeder.queues = [f"{{b}}{each.name}:queue" for each in self.applications.values()]
+            started = time.monotonic()
+            for each in group:
+                try_wait(lambda: each.process.poll() is not None or not each.stalled_roles(started), START_TIMEOUT)
+                if stalled := each.stalled_roles(started):
+                    raise RuntimeError(f"{stalled} of {each.variant} do not start: see {each.log.name}")
+
+    def stop_applications(self, variants=None):
+        for variant in list(self.applications) if variants is None else variants:
+            self.applications.pop(variant).stop()
+
+    def stalled_variants(self, since):
+        return [variant for variant, each in self.applications.items() if each.stalled_roles(since)]
+
+    def replace_stalled_applications(self):
+        """An application that has not recovered from one event would spoil the figures of the next."""
+        now = time.monotonic()
+        try_wait(lambda: not self.stalled_variants(now), SETTLING_TIME)
+        self.stop_applications(self.stalled_variants(now))
+        self.start_applications()
+
+    def observe(self, event, cause):
+        """Calls `cause`, and waits for at most 30 s after the servers have recovered."""
+        start = time.monotonic()
+        print(f"# {event} begins at {time.strftime('%X')}", flush=True)
+        cause()
+        self.feeder.wait_for_writes()
+        settled = time.monotonic() + SETTLING_TIME
+        try_wait(lambda: not self.stalled_variants(max(settled, time.monotonic() - 1)))
+        end = time.monotonic()
+        times = (start, max(settled, end - SETTLING_TIME), end)
+        outage = longest_gap(self.feeder.times, *times).seconds
+        print(f"# {event}: the servers took no writes for {outage:.1f} s", flush=True)
+        results = []
+        for variant in self.variants:
+            outcome = self.applications[variant].outcome(*times, self.feeder)
+            print(f"# {event}: {variant}: {outcome}", flush=True)
+            results.append(Result(variant, event, outage, outcome))
+        return results
