@@ -14,8 +14,14 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each night, a second job runs the steps with client libraries against the newest releases of these.
+        libraries: ${{ fromJSON(github.event_name == 'schedule' && '["pinned", "newest"]' || '["pinned"]') }}
     env:
+      NEWEST: ${{ matrix.libraries == 'newest' && '1' || '' }}
       # A tag only comes from the workflow `release`.
       SCOPE: ${{ (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'all' || '' }}
     steps:
@@ -33,4 +39,5 @@ jobs:
       - name: Run the tests
         run: |
           sudo git config --system safe.directory "$PWD"
-          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" .ci/run ${SCOPE:+"$SCOPE"}
+          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "HIVE_CLIENTS_NEWEST=$NEWEST" \
+            .ci/run ${SCOPE:+"$SCOPE"} ${NEWEST:+install build image clients redis_cluster}

@@ -1,6 +1,7 @@
 """What each library sends when it connects is what docs/reference/client-libraries.md says."""
 
 import json
+import os
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -24,8 +25,13 @@ def run(checks, config):
                 recordings = pool.map(lambda row: record(hive, config, row[0], options), rows)
             for (client, expected), sent in zip(rows, recordings):
                 # The last request is the PING of the application.
-                matches = sent[:-1] == expected and sent[-1:] in (["PING"], ["ping"])
+                matches = comparable(sent[:-1]) == comparable(expected) and sent[-1:] in (["PING"], ["ping"])
                 checks.that(f"{client} sends what the table `{table}` says", matches, sent)
+
+
+def comparable(requests):
+    """A release that is newer than the table may differ from it in its version, and in nothing else."""
+    return [re.sub(r"LIB-VER \S+", "", it) for it in requests] if os.environ.get("HIVE_CLIENTS_NEWEST") else requests
 
 
 def table_rows(table):
