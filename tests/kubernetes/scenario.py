@@ -815,6 +815,8 @@ INSTALLATIONS: dict[str, Callable[[], None]] = {
     "sharding-names": lambda: sharding("sharding-names", "sharding_names.py"),
     "sharding-outside": lambda: sharding("sharding-outside", "sharding_names.py"),
     "sharding-tasks": lambda: sharding("sharding-tasks", "sharding_tasks.py"),
+    "applications": lambda: sharding("applications", "applications.py"),
+    "sharding-applications": lambda: sharding("sharding-applications", "applications.py"),
 }
 
 

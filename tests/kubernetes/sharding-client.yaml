@@ -1,4 +1,4 @@
-# The scenario runs sharding_client.py in this pod. Pod security keeps it out of the namespace of the cluster.
+# Scenarios run their clients in this pod. Pod security keeps it out of the namespace of the cluster.
 apiVersion: v1
 kind: Pod
 metadata:
