@@ -32,16 +32,15 @@ foreach (['a', 'b', 'd'] as $tag) {
     };
 }
 
-$roleOfProcess = [];
-foreach ($roles as $role => $attempt) {
+// Returns the id of the role's new process.
+$start = function (string $role, int $firstNumber) use ($roles, $report, $pauseMicroseconds): int {
     $process = pcntl_fork();
     if ($process !== 0) {
-        $roleOfProcess[$process] = $role;
-        continue;
+        return $process;
     }
-    for ($number = 1;; $number++) {
+    for ($number = $firstNumber;; $number++) {
         try {
-            $result = $attempt($number);
+            $result = $roles[$role]($number);
             if ($result !== null) {
                 $report($role, $result);
             }
@@ -50,8 +49,18 @@ foreach ($roles as $role => $attempt) {
         }
         usleep($pauseMicroseconds);
     }
+};
+
+$roleOfProcess = [];
+foreach (array_keys($roles) as $role) {
+    $roleOfProcess[$start($role, 1)] = $role;
 }
 
-while (($process = pcntl_wait($status)) > 0) {
-    $report($roleOfProcess[$process], "error PHP has crashed with the wait status $status");
+// This is the supervisor that the manual asks for, because phpredis can crash when a cluster's master changes.
+for ($crashes = 1; ($process = pcntl_wait($status)) > 0; $crashes++) {
+    $role = $roleOfProcess[$process];
+    $report($role, "error PHP has crashed with the wait status $status");
+    usleep($pauseMicroseconds);
+    // The numbers must keep rising, and no process makes a million attempts.
+    $roleOfProcess[$start($role, $crashes * 1_000_000)] = $role;
 }
