@@ -645,6 +645,13 @@ impl SessionState {
         self.protocol.answered > 0
     }
 
+    /// Whether the client has a cache, waits for no reply, and can receive a push message now.
+    pub(crate) fn accepts_invalidation(&self) -> bool {
+        let protocol = &self.protocol;
+        let has_cache = protocol.tracking && protocol.resp3 && protocol.tunnel.is_none();
+        has_cache && self.outstanding() == 0 && self.reply_scanner.is_at_boundary()
+    }
+
     /// Whether the client has asked for notifications of maintenance, which need RESP3.
     pub(crate) fn wants_notifications(&self) -> bool {
         self.protocol.resp3

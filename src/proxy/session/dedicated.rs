@@ -257,8 +257,21 @@ impl DedicatedSession {
             && self.is_throttled()
     }
 
+    /// Empties the client's cache with the message that follows a `FLUSHALL`, because no more
+    /// invalidations will come. Jedis does not notice a close while it reads from its cache.
+    fn invalidate_cache(&self) {
+        if self.replies.is_empty() && self.session.state.accepts_invalidation() {
+            let _ = self.session.client.try_write(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+        }
+    }
+
     #[cold]
     fn handle_replies_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
+        if matches!(result, Ok(()) | Err(SessionEnd::UpstreamClosed))
+            && !self.session.state.has_quit()
+        {
+            self.invalidate_cache();
+        }
         match result {
             Ok(()) if self.session.state.has_quit() => return Some(SessionEnd::Complete),
             Ok(()) | Err(SessionEnd::UpstreamClosed) if self.may_wait_for_master() => {
@@ -388,6 +401,12 @@ impl DedicatedSession {
     #[cold]
     fn finish(self, end: SessionEnd) {
         self.session.slot.unregister_task();
+        if matches!(
+            end,
+            SessionEnd::Drained | SessionEnd::Reconnect(ReconnectReason::MasterChanged)
+        ) {
+            self.invalidate_cache();
+        }
         match end {
             // The master has answered everything, so a reset loses nothing and avoids TIME_WAIT.
             // The client's socket is closed normally, so it still delivers its data.

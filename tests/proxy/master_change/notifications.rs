@@ -1,5 +1,5 @@
-//! `CLIENT MAINT_NOTIFICATIONS`: the proxy notifies a client whose request has to wait for a
-//! master.
+//! Push messages of the proxy itself. With `CLIENT MAINT_NOTIFICATIONS`, it notifies a client whose
+//! request has to wait for a master. With `CLIENT TRACKING`, it empties a cache before a close.
 
 use std::time::Duration;
 
@@ -204,4 +204,42 @@ fn a_hold_is_notified_to_its_end_if_the_master_closes_the_session() {
         assert_eq!(client.reply(), FAILED_OVER, "moves: {moves}");
         client.expect_eof();
     }
+}
+
+/// RESP2 has no push messages, so such a client would take the message for a reply.
+#[test]
+fn a_cache_is_emptied_before_its_connection_is_closed() {
+    for (share, is_resp3) in [(false, true), (true, true), (false, false)] {
+        for event in ["switchover", "failover", "drain", "the master closes"] {
+            let [old, new] = [(); 2].map(|()| FakeMaster::start());
+            let (proxy, mut client) = proxy_with_client_using(&old, |it| it.shared_pool = share);
+            if is_resp3 {
+                client.call(&["HELLO", "3"]);
+            }
+            client.call_ok(&["CLIENT", "TRACKING", "ON"]);
+            match event {
+                "switchover" => proxy.switch_to(2, new.addr),
+                "failover" => proxy.set_route(forward_route(2, new.addr)),
+                "drain" => proxy.drain(),
+                _ => old.close_all(),
+            }
+            if is_resp3 {
+                assert_eq!(client.reply(), "[invalidate nil]", "{event}");
+            }
+            client.expect_closed();
+        }
+    }
+}
+
+#[test]
+fn no_invalidation_lands_in_the_middle_of_a_message() {
+    let reply = |args: &[String]| {
+        (args[0] == "CLIENT").then(|| FakeAction::Reply("+OK\r\n>2\r\n+first\r\n".into()))
+    };
+    let (old, new) = (FakeMaster::with_rule(reply), FakeMaster::start());
+    let (proxy, mut client) = proxy_with_client_using(&old, |_| {});
+    client.call(&["HELLO", "3"]);
+    client.call_ok(&["CLIENT", "TRACKING", "ON"]);
+    proxy.switch_to(2, new.addr);
+    client.expect_cut("an invalidation would complete the message");
 }

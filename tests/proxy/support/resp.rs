@@ -105,8 +105,9 @@ impl RespClient {
     #[track_caller]
     pub fn expect_cut(&mut self, reason: &str) {
         let mut frame = self.read_frame();
-        // A client in MONITOR mode receives the commands of other clients until the end.
-        while frame.as_ref().is_ok_and(|frame| frame.contains("[0 ")) {
+        // A client in MONITOR mode receives the commands of other clients until the end, and a
+        // client with a cache receives an invalidation.
+        while frame.as_ref().is_ok_and(|it| it.contains("[0 ") || it == "[invalidate nil]") {
             frame = self.read_frame();
         }
         assert_eq!(frame.map_err(|it| it.kind()), Err(ErrorKind::ConnectionReset), "{reason}");
