@@ -37,8 +37,7 @@ PARTS = {
     "jobs": jobs.run,
     "sentinel": sentinel.run,
     "twemproxy": sharding.run_twemproxy,
-    "hive-outages": outages.run_with_hive,
-    "cluster-outages": outages.run_with_cluster,
+    "outages": outages.run,
     "job-queues": job_queues.run,
 }
 # The last part needs Ruby and much CPU time, so it runs only when it is named.

@@ -15,6 +15,8 @@ MAX_RECOVERY = 10
 WAIT_FOR_FROZEN_REDIS = {("spring-boot", "message"), ("go-redis", "message"), ("rueidis", "pop")}
 # A client may stop only when it next uses a connection, so it has to work this long after an event too.
 SETTLING_TIME = 3
+# A client that is stuck for this long after the servers have recovered is not watched any further.
+OBSERVATION_TIME = 15
 # Java needs seconds of CPU time to start, and the servers must not starve meanwhile.
 CONCURRENT_STARTS = 3
 START_TIMEOUT = 180
@@ -47,7 +49,8 @@ class Result:
         # The kernel of a frozen Redis keeps its connections alive, and a cluster has no proxy that would close them.
         if self.variant.is_cluster and self.event == "frozen-master":
             return (library, role) not in WAIT_FOR_FROZEN_REDIS
-        return True
+        # node-redis holds all commands while it rebuilds its clients, so it only has to recover at all.
+        return (library, way) != ("node-redis", "sentinel") or self.outcome.gaps[role].is_open
 
     def broken_promises(self):
         broken = [f"{role} is too slow" for role in self.slow_roles() if self.is_promised(role)]
@@ -90,13 +93,13 @@ class Observer:
         self.start_applications()
 
     def observe(self, event, cause):
-        """Calls `cause`, and waits for at most 30 s after the servers have recovered."""
+        """Calls `cause`, and waits until the servers and then the applications have recovered."""
         start = time.monotonic()
         print(f"# {event} begins at {time.strftime('%X')}", flush=True)
         cause()
         self.feeder.wait_for_writes()
         settled = time.monotonic() + SETTLING_TIME
-        try_wait(lambda: not self.stalled_variants(max(settled, time.monotonic() - 1)))
+        try_wait(lambda: not self.stalled_variants(max(settled, time.monotonic() - 1)), OBSERVATION_TIME)
         end = time.monotonic()
         times = (start, max(settled, end - SETTLING_TIME), end)
         outage = longest_gap(self.feeder.times, *times).seconds

@@ -1,6 +1,5 @@
 """With the settings of the manual, the libraries recover in time from every event. `outages/` measures that."""
 
-import itertools
 import os
 import shutil
 
@@ -8,15 +7,6 @@ from outages.measure import measure
 from outages.observer import EVENTS, PLANNED_EVENTS
 from outages.table import write_tables
 from outages.variants import LANGUAGES, SETTINGS, WAYS, Variant, build, version
-
-
-def run_with_hive(checks, config):
-    run(checks, config, ["hive", "sentinel", "proxy"])
-
-
-def run_with_cluster(checks, config):
-    run(checks, config, ["cluster"])
-    run(checks, config, ["pod-services"])
 
 
 def selected(choices):
@@ -27,16 +17,20 @@ def selected(choices):
     return [choice for choice in choices if choice in words] or list(choices)
 
 
-def run(checks, config, ways):
-    ways = [way for way in selected(WAYS) if way in ways]
-    variants = [Variant(*each) for each in itertools.product(selected(LANGUAGES), ways, selected(SETTINGS))]
-    if not variants:
-        return
+def run(checks, config):
     if not shutil.which("micromamba"):
-        print(f"==== SKIPPED: {', '.join(ways)}: client-side caches need a new Redis, and so micromamba", flush=True)
+        print("==== SKIPPED: outages: client-side caches need a new Redis, which needs micromamba", flush=True)
         return
-    build(variants)
     print("#", ", ".join(f"{library} {version(library)}" for library in selected(LANGUAGES)), flush=True)
+    # The applications of all ways at once would need more than two cores.
+    for way in selected(WAYS):
+        with checks.no_exception(f"{way}: all events have run"):
+            run_way(checks, config, way)
+
+
+def run_way(checks, config, way):
+    variants = [Variant(library, way, settings) for library in selected(LANGUAGES) for settings in selected(SETTINGS)]
+    build(variants)
     results = measure(variants, selected(EVENTS), config.work_dir)
     for result in results:
         if result.variant.settings == "manual" or result.event in PLANNED_EVENTS:
