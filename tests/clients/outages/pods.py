@@ -211,7 +211,7 @@ class ClusterPods(Pods):
             name = f"redis-hive-cluster-{shard}-{ordinal}"
             environment = {"HIVE_SHARD": str(shard), "HIVE_SHARDS": "3", "REDIS_APPENDFSYNC": "everysec"}
             if has_pod_services:
-                environment |= {"HIVE_ANNOUNCE_HOSTNAME": name, "HIVE_HOSTNAME_TTL": "5s"}
+                environment |= {"HIVE_ANNOUNCE_HOSTNAME": name, "HIVE_HOSTNAME_TTL": "10s"}
             pods.append(Pod(name, folder, (shard + ordinal) % 3, **environment))
         super().__init__(network, folder, os.environ["HIVE_TEST_CLUSTER_SERVER"], pods)
 

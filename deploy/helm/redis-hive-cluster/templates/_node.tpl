@@ -88,8 +88,9 @@ spec:
         # The name leads to a Service, which keeps its address. Only its load balancer has to learn of a new pod.
         - {name: HIVE_HOSTNAME_TTL, value: {{ int $values.external.waitSeconds }}s}
         {{- else if $values.podServices.enabled }}
-        # The name leads to a Service, which keeps its address. Only kube-proxy has to learn of a new pod.
-        - {name: HIVE_HOSTNAME_TTL, value: 5s}
+        # The name leads to a Service, which keeps its address. Before a new replica takes over, kube-proxy has to learn
+        # of its pod, and so has Redisson, which looks for new replicas every 5 s.
+        - {name: HIVE_HOSTNAME_TTL, value: 10s}
         {{- end }}
         {{- with concat (include "redis-hive.usersEnv" $root | fromYamlArray) $values.hive.extraEnv }}
         {{- toYaml . | nindent 8 }}

@@ -37,7 +37,7 @@ fn both_containers_get_the_name_of_their_pod_only_if_a_value_asks_for_it() {
         ("external: {waitSeconds: 120}", None, None),
         (PORTS, Some("example.com".to_owned()), Some("0s")),
         (NAMES, Some(format!("{NAME}-1-1.{NAME}-peers.shop.svc.cluster.local")), None),
-        (SERVICES, Some(format!("{NAME}-1-1.shop.svc.cluster.local")), Some("5s")),
+        (SERVICES, Some(format!("{NAME}-1-1.shop.svc.cluster.local")), Some("10s")),
         (ALL_FEATURES, Some(format!("{NAME}-1-1.redis.example.com")), Some("120s")),
     ] {
         let Some(objects) = objects(values) else { return };
