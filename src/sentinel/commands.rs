@@ -482,7 +482,7 @@ fn handle_setinfo(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWr
 }
 
 /// `CLIENT TRACKING ON|OFF` and similar settings. They have no effect on a port without keys, but
-/// libraries such as rueidis send them on every connection, and give up if one is refused.
+/// libraries such as rueidis send them on every connection, and fail if one is refused.
 fn handle_ignored_switch(_: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     match args[0].to_ascii_lowercase().as_slice() {
         b"on" | b"off" => reply.simple("OK"),

@@ -177,7 +177,7 @@ fn reply_shape(port: u16, protocol: &str, request: &str) -> String {
     fn shape(value: &Value) -> String {
         match value {
             Value::Int(_) => "integer".to_owned(),
-            // Our `INFO` is a verbatim string in RESP3, like that of a Redis. Libraries read both.
+            // Our `INFO` is a verbatim string in RESP3, as in Redis. Libraries read both.
             Value::BulkString(_) | Value::VerbatimString { .. } => "string".to_owned(),
             Value::Array(all) => format!("{:?}", all.iter().map(shape).collect::<Vec<_>>()),
             Value::Map(_) => field_names(value).join(" "),
