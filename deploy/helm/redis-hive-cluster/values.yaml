@@ -49,6 +49,9 @@ persistence:
     whenScaled: Retain
 
 auth:
+  # -- Create the Secret with random passwords if it does not exist. Helm never changes or deletes that Secret afterwards.
+  # `helm template` and Argo CD cannot see whether the Secret exists, so the chart refuses this value there
+  generate: false
   # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
   # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
   existingSecret: ""

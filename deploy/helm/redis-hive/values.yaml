@@ -13,6 +13,9 @@ commonLabels: {}
 # -- Annotations of all objects
 commonAnnotations: {}
 
+# -- What acknowledged writes survive: `available` (planned changes), `durable` (also the loss of any one pod) or `persistent`
+# (also the loss of all pods). It sets `kind`, `quorum`, `syncReplicas` and `persistence.enabled`. If empty, these four values decide
+mode: ""
 # -- `Deployment` or `StatefulSet`. `auto` keeps the kind that the release has; a new one gets a StatefulSet with a
 # `quorum` above 1, a witness or `persistence`, else a Deployment
 kind: auto
@@ -94,6 +97,9 @@ sites:
 auth:
   # -- Use a password for Redis and a secret between the nodes. Without them, any client that reaches a port has full access
   enabled: true
+  # -- Create the Secret with random passwords if it does not exist. Helm never changes or deletes that Secret afterwards.
+  # `helm template` and Argo CD cannot see whether the Secret exists, so the chart refuses this value there
+  generate: false
   # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
   # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
   existingSecret: ""

@@ -137,6 +137,11 @@ spec:
                 fieldRef:
                   apiVersion: v1
                   fieldPath: spec.nodeName
+            - name: HIVE_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  apiVersion: v1
+                  fieldPath: metadata.namespace
             - name: HIVE_REDIS_PASSWORD_FILE
               value: /etc/redis-hive-secrets/redis-password
             # What Redis can have, which it does not know itself: for a word in time.

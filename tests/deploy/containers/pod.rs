@@ -261,6 +261,7 @@ impl<'a> Pod<'a> {
             return match expect_str(&from["fieldRef"]["fieldPath"]) {
                 "status.podIP" => self.ip.to_string(),
                 "metadata.name" => self.name.clone(),
+                "metadata.namespace" => "default".to_owned(),
                 "spec.nodeName" => "worker".to_owned(),
                 other => panic!("no pod here has {other}"),
             };

@@ -82,6 +82,7 @@ spec:
       {{- end }}
       env:
         {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
+        - {name: HIVE_NAMESPACE, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}}
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
         - {name: HIVE_LAST_COPY_TIMEOUT, value: {{ sub $values.terminationGracePeriodSeconds 30 }}s}
         {{- if $values.external.enabled }}

@@ -107,6 +107,11 @@
         fieldRef:
           apiVersion: v1
           fieldPath: spec.nodeName
+    - name: HIVE_NAMESPACE
+      valueFrom:
+        fieldRef:
+          apiVersion: v1
+          fieldPath: metadata.namespace
     {{- if not $isData }}
     - name: HIVE_WITNESS
       value: "true"

@@ -203,7 +203,7 @@ fn the_schema_knows_exactly_the_values() {
 const EXCLUDED_FLAGS: &[&str] = &[
     "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
     "members", "persistence", "data-dir", "wait-for-all-volumes",
-    "min-replicas-to-write", "name", "peer", "peer-port", "pod-name",
+    "min-replicas-to-write", "name", "namespace", "peer", "peer-port", "pod-name",
     "proxy-port", "quorum", "read-port", "redis", "redis-ca", "redis-cert", "redis-key",
     "redis-memory-limit", "redis-password-file", "redis-tls", "redis-tls-server-name",
     "redis-username", "restore-from", "secret-file", "sentinel-announce", "sentinel-name", "sentinel-port",
