@@ -139,6 +139,54 @@ backup:
   # -- A backup on that volume, or the RDB file of a hive, with which new volumes begin. It needs `persistence`. Remove it once
   # the cluster runs
   restoreFrom: ""
+  # Backups in an S3 bucket. They need none of the values above: docs/operate/backup.md#to-object-storage
+  objectStorage:
+    # -- Create a CronJob that uploads backups to an S3 bucket with rclone
+    enabled: false
+    # -- URL of the S3 server, such as `https://s3.eu-west-1.amazonaws.com`
+    endpoint: ""
+    # -- Region of the bucket, such as `eu-west-1`, if the S3 server needs one
+    region: ""
+    # -- Name of the bucket, which must exist
+    bucket: ""
+    # -- Backups are stored in the folder `PREFIX/NAMESPACE/RELEASE`. If several Kubernetes clusters share the bucket, give each its
+    # own prefix, or releases with the same name and namespace would delete and restore each other's backups
+    prefix: ""
+    # -- Secret with the credentials for the bucket, in the keys `RCLONE_CONFIG_STORE_ACCESS_KEY_ID` and
+    # `RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY`. All its keys become environment variables of rclone
+    existingSecret: backup-storage
+    # -- When the CronJob uploads a backup, in cron format
+    schedule: "0 */6 * * *"
+    # -- How many backups of this release stay in the bucket. Older ones are deleted after a verified upload that has keys. With 0,
+    # nothing is ever deleted
+    keep: 0
+    # -- The alert `RedisHiveBucketBackupOld` fires when no upload has succeeded for this many hours, and a job that runs for that
+    # long is stopped. The alert needs kube-state-metrics, and `monitoring.podMonitor.enabled` or `monitoring.rules.enabled`
+    alertAfterHours: 13
+    # -- Backup in the bucket from which a new cluster is restored, as `PREFIX/NAMESPACE/RELEASE/backup-TIME`. It needs
+    # `persistence.enabled`, and at least as many shards as the backup has. Existing data is never replaced
+    restoreFrom: ""
+    image:
+      # -- Registry of rclone's image
+      registry: docker.io
+      # -- Repository of rclone's image
+      repository: rclone/rclone
+      # -- Tag of rclone's image
+      tag: 1.73.3
+      # -- Digest of rclone's image, `sha256:...`. If it is set, the tag is ignored
+      digest: ""
+      # -- When rclone's image is pulled: `Always`, `IfNotPresent` or `Never`
+      pullPolicy: IfNotPresent
+    # -- More annotations of the CronJob's pods, for example to let a service mesh inject its proxy
+    podAnnotations: {}
+    # -- Requests and limits of both containers of the CronJob, and of the init container that downloads a backup. If you limit
+    # `ephemeral-storage`, leave room for one whole backup
+    resources:
+      requests:
+        cpu: 100m
+        memory: 64Mi
+      limits:
+        memory: 512Mi
 
 hive:
   image:

@@ -18,11 +18,19 @@ spec:
     {{- with $values.extraInitContainers }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+    {{- if $values.backup.objectStorage.restoreFrom }}
+    {{- include "redis-hive.download" $this | nindent 4 }}
+    {{- end }}
     # A native sidecar: it starts before redis-hive and stops after it.
     - name: redis
       {{- include "redis-hive.imageLines" (dict "image" $values.redis.image) | nindent 6 }}
       restartPolicy: Always
+      {{- if $values.backup.objectStorage.restoreFrom }}
+      # The directory exists only in a pod that has to load the backup.
+      command: [/bin/sh, -c, "[ ! -d /restore/shards ] || export REDIS_RESTORE_FROM=/restore/shards; exec /bin/sh /etc/redis-hive/start-redis.sh"]
+      {{- else }}
       command: [/bin/sh, /etc/redis-hive/start-redis.sh]
+      {{- end }}
       env:
         {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
         - {name: REDIS_PASSWORD_FILE, value: /etc/redis-hive-secrets/redis-password}
@@ -68,6 +76,9 @@ spec:
         {{- end }}
         {{- if include "redis-hive.createsExporterUser" $root }}
         - {name: exporter-login, mountPath: /run/exporter}
+        {{- end }}
+        {{- if $values.backup.objectStorage.restoreFrom }}
+        - {name: restore, mountPath: /restore, readOnly: true}
         {{- end }}
         {{- with $values.redis.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
@@ -139,6 +150,9 @@ spec:
     {{- if $values.backup.restoreFrom }}
     - name: backup
       {{- toYaml $values.backup.volume | nindent 6 }}
+    {{- end }}
+    {{- if $values.backup.objectStorage.restoreFrom }}
+    {{- include "redis-hive.rcloneVolumes" (dict "root" $root "dir" "restore") | nindent 4 }}
     {{- end }}
     {{- with include "redis-hive.usersVolumes" $root }}
     {{- . | nindent 4 }}

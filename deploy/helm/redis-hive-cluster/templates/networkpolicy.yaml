@@ -36,6 +36,15 @@ spec:
       ports:
         {{- include "redis-hive.tcp" (list 9121) | nindent 8 }}
     {{- end }}
+    {{- if .Values.backup.objectStorage.enabled }}
+    # The job that uploads backups.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "redis-hive.uploadLabels" . | nindent 14 }}
+      ports:
+        {{- include "redis-hive.tcp" (list 6379 6391) | nindent 8 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -49,6 +58,9 @@ spec:
         - {protocol: UDP, port: {{ . }}}
         - {protocol: TCP, port: {{ . }}}
         {{- end }}
+    {{- if .Values.backup.objectStorage.restoreFrom }}
+    {{- include "redis-hive.bucketEgress" . | nindent 4 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -166,6 +166,10 @@
     - name: HIVE_RESTORE_FROM
       value: /backup
     {{- end }}
+    {{- if and $isData $values.backup.objectStorage.restoreFrom }}
+    - name: HIVE_RESTORE_FROM
+      value: /restore
+    {{- end }}
     {{- with $values.sites.prefix }}
     - name: HIVE_MEMBER_NAME
       value: {{ . }}$(HIVE_POD_NAME)
@@ -230,6 +234,9 @@
   {{- end }}
   {{- if and $isData (or $values.backup.enabled $values.backup.restore) }}
   {{- $mounts = append $mounts (dict "name" "backup" "mountPath" "/backup") }}
+  {{- end }}
+  {{- if and $isData $values.backup.objectStorage.restoreFrom }}
+  {{- $mounts = append $mounts (dict "name" "restore" "mountPath" "/restore" "readOnly" true) }}
   {{- end }}
   {{- if $isData }}
   {{- $mounts = concat $mounts (include "redis-hive.usersMounts" .root | fromYamlArray) $values.hive.extraVolumeMounts }}

@@ -28,10 +28,13 @@ spec:
       {{- $_ := set $place "tolerations" (include "redis-hive.stay" . | fromYamlArray | concat $values.tolerations) }}
       {{- end }}
       {{- include "redis-hive.podSettings" (merge (dict "root" . "surges" (include "redis-hive.surge" .)) $place) | nindent 6 }}
-      {{- if or $isNative $values.extraInitContainers }}
+      {{- if or $isNative $values.extraInitContainers $values.backup.objectStorage.restoreFrom }}
       initContainers:
         {{- with $values.extraInitContainers }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if $values.backup.objectStorage.restoreFrom }}
+        {{- include "redis-hive.download" (dict "root" .) | nindent 8 }}
         {{- end }}
         {{- if $isNative }}
         # A native sidecar: it starts before the hive and stops after it.
@@ -75,6 +78,9 @@ spec:
         {{- if or $values.backup.enabled $values.backup.restore }}
         - name: backup
           {{- toYaml $values.backup.volume | nindent 10 }}
+        {{- end }}
+        {{- if $values.backup.objectStorage.restoreFrom }}
+        {{- include "redis-hive.rcloneVolumes" (dict "root" . "dir" "restore") | nindent 8 }}
         {{- end }}
         {{- with include "redis-hive.usersVolumes" . }}
         {{- . | nindent 8 }}

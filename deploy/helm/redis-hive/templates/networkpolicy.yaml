@@ -74,6 +74,15 @@ spec:
         {{- include "redis-hive.tcp" (list $port) | nindent 8 }}
     {{- end }}
     {{- end }}
+    {{- if .Values.backup.objectStorage.enabled }}
+    # The job that uploads backups.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "redis-hive.uploadLabels" . | nindent 14 }}
+      ports:
+        {{- include "redis-hive.tcp" (list 6391) | nindent 8 }}
+    {{- end }}
     {{- with $policy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -95,6 +104,9 @@ spec:
         {{- include "redis-hive.hosts" . | nindent 8 }}
       ports:
         {{- include "redis-hive.tcp" (list 6379 6390 6391) | nindent 8 }}
+    {{- end }}
+    {{- if .Values.backup.objectStorage.restoreFrom }}
+    {{- include "redis-hive.bucketEgress" . | nindent 4 }}
     {{- end }}
     {{- with $policy.extraEgress }}
     {{- toYaml . | nindent 4 }}

@@ -1,0 +1,1 @@
+../../redis-hive/files/object-storage.sh
