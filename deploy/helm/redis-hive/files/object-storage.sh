@@ -68,7 +68,8 @@ prepare_access() {
 
 # Writes two lists: `files`, with the files that this script may have stored, and `complete`, with the backups, oldest first.
 list_backups() { # FOLDER
-    store "list $1" lsf --recursive --max-depth 2 --files-only "store:$BUCKET/$1" >"$scratch/listing"
+    # Without the last slash rclone begins with a HEAD request, whose refusal has no reason.
+    store "list $1" lsf --recursive --max-depth 2 --files-only "store:$BUCKET/$1/" >"$scratch/listing"
     grep -Ex "$backup_pattern/($rdb_pattern|SHA256SUMS)" "$scratch/listing" | sort >"$scratch/files"
     sed -n 's|/SHA256SUMS$||p' "$scratch/files" >"$scratch/complete"
 }
