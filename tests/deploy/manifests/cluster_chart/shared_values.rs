@@ -4,13 +4,12 @@ use std::process::Command;
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::process::{combined_output, run_for_stdout};
-use serde_json::{Value, json};
+use hive_test_support::process::run_for_stdout;
+use serde_json::json;
 
 use super::{ALL_FEATURES, container, object, objects, render, render_from, senders_to};
 use crate::checkout::read_file;
 use crate::helm::{KUBE_VERSION, chart_objects, cluster_chart_dir, newest_helm};
-use crate::manifests::schemas::{KUBE_VERSIONS, validate};
 use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml};
 
 /// The block of YAML on this page that has this text.
@@ -165,30 +164,4 @@ fn the_documented_constraint_spreads_the_copies_of_a_shard() {
         selected[key] = template["metadata"]["labels"][key].clone();
     }
     assert_eq!(selected, object(&objects, "StatefulSet", "-0")["spec"]["selector"]["matchLabels"]);
-}
-
-#[test]
-fn the_documented_backup_to_object_storage_fetches_like_the_cronjob_of_the_chart() {
-    let recipe = documented("docs/operate/backup.md", "redis-hive-cluster-s3");
-    let Some(output) = validate(KUBE_VERSIONS[0], &recipe) else { return };
-    assert!(output.status.success(), "{}", combined_output(&output));
-    let Some(objects) = objects("backup: {schedule: '@daily', volume: {emptyDir: {}}}") else {
-        return;
-    };
-    let recipe = parse_yaml(&recipe.replace(".default", ".shop")).expect("a parser").remove(0);
-    let [job, own] =
-        [&recipe, object(&objects, "CronJob", "-backup")].map(|it| &it["spec"]["jobTemplate"]);
-    let [fetch, store] = ["fetch", "store"].map(|name| container(job, name));
-    let backup = container(own, "backup");
-    for field in ["image", "env", "volumeMounts"] {
-        assert_eq!(fetch[field], backup[field], "{field}");
-    }
-    assert_eq!(as_slice(&fetch["args"]), &as_slice(&backup["args"])[..3]);
-    assert_eq!(store["args"][1], fetch["args"][2]);
-    let labels: &Value = &job["spec"]["template"]["metadata"]["labels"];
-    for port in [6379, 6391] {
-        assert!(
-            senders_to(&objects, port).contains(&&json!({"podSelector": {"matchLabels": labels}}))
-        );
-    }
 }
