@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::{monitoring_file, promtool};
 use crate::checkout::read_file;
-use crate::objects::parse_yaml;
+use crate::manifests::object_storage::alert_group;
+use crate::objects::{as_slice, parse_yaml};
 
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
 const RUNBOOK_URL: &str = "docs/runbook.md";
@@ -24,12 +25,17 @@ fn alerts() -> Option<Vec<Value>> {
     Some(rules.flatten().collect())
 }
 
+/// Also the alert that the charts render for each release with backups in a bucket.
+fn all_alerts() -> Option<Vec<Value>> {
+    Some([&alerts()?, as_slice(&alert_group()?["rules"])].concat())
+}
+
 fn text_at<'a>(alert: &'a Value, pointer: &str) -> &'a str {
     alert.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Returns whether the unit tests pass with these rules, and what promtool printed.
-fn run_rule_tests(rules: &str, tests: &str) -> Option<(bool, String)> {
+pub fn run_rule_tests(rules: &str, tests: &str) -> Option<(bool, String)> {
     let folder = temp_dir();
     folder.write("rules.yaml", rules);
     folder.write("rules.test.yaml", tests);
@@ -82,7 +88,7 @@ fn the_unit_tests_cover_every_alert() {
 
 #[test]
 fn every_alert_has_a_severity_and_a_runbook_link() {
-    let Some(alerts) = alerts() else { return };
+    let Some(alerts) = all_alerts() else { return };
     let names: BTreeSet<&str> = alerts.iter().map(|alert| text_at(alert, "/alert")).collect();
     assert_eq!(names.len(), alerts.len(), "a name is used twice");
     for alert in &alerts {
@@ -106,7 +112,7 @@ fn runbook_entries(runbook: &str) -> Vec<(&str, &str)> {
 
 #[test]
 fn every_alert_has_an_entry_in_the_runbook_and_the_other_way_round() {
-    let Some(alerts) = alerts() else { return };
+    let Some(alerts) = all_alerts() else { return };
     let runbook = read_file("docs/runbook.md");
     let names: BTreeSet<&str> = alerts.iter().map(|alert| text_at(alert, "/alert")).collect();
     let titles: BTreeSet<&str> =

@@ -1,7 +1,7 @@
 //! The alerts, the dashboard and the PodMonitor. This file checks that their queries only use
 //! metrics and labels that a node exports.
 
-mod alerts;
+pub mod alerts;
 mod dashboard;
 mod operator;
 use std::path::Path;

@@ -1,0 +1,160 @@
+//! What `backup.objectStorage` renders in both charts. `tests/object_storage` runs its script.
+
+use std::path::Path;
+
+use hive_test_support::process::combined_output;
+use serde_json::{Value, json};
+
+use super::monitoring::alerts::run_rule_tests;
+use super::schemas::{KUBE_VERSIONS, validate};
+use crate::helm::{KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template};
+use crate::objects::{as_slice, containers, of_kind, parse_yaml, workloads};
+
+const VALUES: &str = "
+global: {imageRegistry: mirror.example.com}
+persistence: {enabled: true}
+monitoring: {podMonitor: {enabled: true}}
+backup:
+  objectStorage:
+    enabled: true
+    endpoint: http://s3.example.com:9000
+    bucket: backups
+    alertAfterHours: 2
+    restoreFrom: shop/old/backup-20260131T060000Z
+    resources: {limits: {cpu: 321m}}
+";
+const NAMED: &str = "fullnameOverride=cache";
+
+/// In `set`, `@` stands for `backup.objectStorage.`. Returns `None` if Helm is not installed.
+fn render(chart: &Path, release: &str, set: &str) -> Option<Result<String, String>> {
+    let set = format!("--set={}", set.replace('@', "backup.objectStorage."));
+    let mut args = vec![release, "--namespace=shop", "--kube-version", KUBE_VERSION, &set];
+    if chart == chart_dir() {
+        args.push("--set=kind=StatefulSet,quorum=2");
+    }
+    Some(template(&newest_helm()?, chart, &args, VALUES))
+}
+
+fn objects(chart: &Path, release: &str, set: &str) -> Option<Vec<Value>> {
+    parse_yaml(&render(chart, release, set)?.expect("the values are valid"))
+}
+
+fn both_charts(set: &str) -> Vec<Vec<Value>> {
+    [chart_dir(), cluster_chart_dir()].iter().filter_map(|it| objects(it, "app", set)).collect()
+}
+
+#[track_caller]
+fn spec<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
+    &of_kind(objects, kind).find(|it| it["metadata"]["name"] == name).expect("it exists")["spec"]
+}
+
+fn job(objects: &[Value]) -> &Value {
+    &of_kind(objects, "CronJob").next().expect("a CronJob")["spec"]["jobTemplate"]
+}
+
+fn upload_variable<'a>(objects: &'a [Value], name: &str) -> &'a Value {
+    let env = as_slice(&containers(job(objects)).last().expect("a container")["env"]);
+    &env.iter().find(|it| it["name"] == name).expect("it is set")["value"]
+}
+
+fn has_port(rule: &Value, port: u16) -> bool {
+    as_slice(&rule["ports"]).iter().any(|it| it["port"] == port)
+}
+
+/// The group of rules with the alert, which is not in `deploy/monitoring`.
+pub fn alert_group() -> Option<Value> {
+    let objects = objects(&chart_dir(), "app", NAMED)?;
+    Some(spec(&objects, "PrometheusRule", "cache-upload")["groups"][0].clone())
+}
+
+#[test]
+fn the_objects_fit_the_schemas() {
+    let objects = both_charts(NAMED).concat();
+    let built_in = objects.iter().filter(|it| it["apiVersion"] != "monitoring.coreos.com/v1");
+    let documents: Vec<String> = built_in.map(Value::to_string).collect();
+    let Some(output) = validate(KUBE_VERSIONS[0], &documents.join("\n---\n")) else { return };
+    assert!(output.status.success(), "{}", combined_output(&output));
+}
+
+#[test]
+fn the_alert_fires_unless_there_is_a_recent_backup() {
+    for objects in both_charts(NAMED) {
+        let rules = spec(&objects, "PrometheusRule", "cache-upload").to_string();
+        let tests = include_str!("bucket-alert.test.yaml");
+        let Some((passed, printed)) = run_rule_tests(&rules, tests) else { return };
+        assert!(passed, "{printed}");
+    }
+}
+
+#[test]
+fn each_container_has_the_resources_and_the_registry_of_the_values() {
+    for objects in both_charts(NAMED) {
+        let download = workloads(&objects).flat_map(containers).find(|it| it["name"] == "download");
+        for container in containers(job(&objects)).chain([download.expect("an init container")]) {
+            assert_eq!(container["resources"]["limits"]["cpu"], "321m");
+            let image = container["image"].as_str().unwrap_or_default();
+            assert!(image.starts_with("mirror.example.com/"), "{image}");
+        }
+    }
+}
+
+#[test]
+fn the_network_policies_allow_both_directions() {
+    for (objects, ports) in both_charts(NAMED).iter().zip([&[6391][..], &[6379, 6391]]) {
+        let [data, upload] = ["cache", "cache-upload"].map(|it| spec(objects, "NetworkPolicy", it));
+        let labels = &job(objects)["spec"]["template"]["metadata"]["labels"];
+        assert_eq!(&upload["podSelector"]["matchLabels"], labels);
+        let pods = |policy: &Value| json!([{"podSelector": policy["podSelector"]}]);
+        let allows = |rules: &Value, side: &str, peers: Value, port| {
+            as_slice(rules).iter().any(|it| it[side] == peers && has_port(it, port))
+        };
+        for &port in ports {
+            assert!(allows(&data["ingress"], "from", pods(upload), port));
+            assert!(allows(&upload["egress"], "to", pods(data), port));
+        }
+        for (policy, port) in [(upload, 53), (upload, 9000), (data, 9000)] {
+            assert!(allows(&policy["egress"], "to", Value::Null, port), "{port}: {policy}");
+        }
+    }
+}
+
+#[test]
+fn switching_backups_on_changes_no_pod_and_deletes_nothing() {
+    let off = both_charts("@restoreFrom=,@enabled=false");
+    for (on, off) in both_charts("@restoreFrom=").iter().zip(&off) {
+        assert!(workloads(on).eq(workloads(off)));
+        assert_eq!(of_kind(off, "CronJob").count(), 0);
+        assert_eq!(upload_variable(on, "KEEP"), "0");
+    }
+}
+
+#[test]
+fn each_release_has_a_folder_of_its_own() {
+    let long = "a".repeat(53);
+    for (release, set, folder) in [
+        ("app", "@restoreFrom=", "shop/app"),
+        ("app", NAMED, "shop/app_cache"),
+        (&long, "@prefix=eu/live/", &format!("eu/live/shop/{long}")),
+    ] {
+        let Some(objects) = objects(&chart_dir(), release, set) else { return };
+        assert_eq!(upload_variable(&objects, "FOLDER"), folder);
+    }
+}
+
+#[test]
+fn values_that_cannot_work_are_refused() {
+    let (hive, cluster) = (chart_dir(), cluster_chart_dir());
+    for (chart, set, expected) in [
+        (&hive, "@endpoint=", "set endpoint, bucket"),
+        (&hive, "@prefix=a/..", "prefix"),
+        (&hive, "auth.enabled=false", "set auth.enabled"),
+        (&hive, "backup.restore=true,backup.volume.emptyDir.medium=Memory", "only one source"),
+        (&hive, "redis.resources.limits.memory=8Gi,persistence.size=99Gi", "downloaded backup"),
+        (&cluster, "persistence.enabled=false", "only onto new volumes"),
+        (&cluster, "@restoreFrom=shop/old", "name one backup"),
+    ] {
+        let Some(result) = render(chart, "app", set) else { return };
+        let error = result.err().unwrap_or_default();
+        assert!(error.contains(expected), "{set}: {error}");
+    }
+}

@@ -1,0 +1,165 @@
+"""Backs up to SeaweedFS, and restores into new releases, with the blocks of the manual.
+
+`tests/kubernetes/run object-storage sharding-object-storage` starts this program inside Kubernetes.
+"""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+from tempfile import mkdtemp
+
+from scenario import (
+    RESTORE_PAGE,
+    ROOT,
+    TIMEOUT,
+    create_secret,
+    documented,
+    kubectl,
+    list_pods,
+    run,
+    run_block,
+    wait_until,
+)
+
+BACKUP = ("docs/operate/backup.md", "To object storage")
+RESTORE = (RESTORE_PAGE, "From object storage")
+ADDRESS = "10.90.0.1"
+KEYS = [f"order:{number}" for number in range(20)]
+RESTORED = "--selector=app.kubernetes.io/instance=restored"
+# The old release has all that could keep the job from its data.
+SECURED = """
+auth: {existingSecret: redis-hive, username: sidecar}
+tls: {enabled: true, existingSecret: tls, serverName: redis, clientCertificates: required}
+"""
+
+
+def block(section: tuple[str, str], text: str, language: str = "sh") -> str:
+    """The first block with this text, for the bucket of this test."""
+    found = next(block for block in documented(*section, language) if text in block)
+    return re.sub(r"https://\S+", f"http://{ADDRESS}:8333", found).replace("my-backups", "backups")
+
+
+def set_credentials(secret_key: str) -> None:
+    kubectl("delete", "secret", "backup-storage", "--ignore-not-found")
+    run_block(block(BACKUP, "create secret"), YOUR_ACCESS_KEY="writer", YOUR_SECRET_KEY=secret_key)
+
+
+def create_certificate() -> None:
+    new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
+    run(*new, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.crt")
+    run(*new, "-subj", "/CN=redis", "-keyout", "tls.key", "-out", "tls.crt", "-CA", "ca.crt", "-CAkey", "ca.key",
+        "-addext", "subjectAltName=DNS:redis", "-addext", "basicConstraints=CA:FALSE")
+    kubectl("create", "secret", "generic", "tls", "--from-file=ca.crt,tls.crt,tls.key")
+
+
+def send(release: str, commands: list[str]) -> list[str]:
+    """The replies of the release's masters; none while it does not answer."""
+    pods = list_pods(f"--selector=app.kubernetes.io/instance={release},!job-name")
+    if not pods:
+        return []
+    pod = pods[0]["metadata"]
+    client = "valkey-cli -c" if "redis-hive/shard" in pod["labels"] else "redis-cli -p 6380"
+    if release != "restored":
+        client = "{0} --tls --cacert {1}/ca.crt --cert {1}/tls.crt --key {1}/tls.key".format(
+            client, "/etc/redis-hive-tls")
+    script = f'{client} --no-auth-warning -a "$(head -n 1 /etc/redis-hive-secrets/redis-password)"'
+    result = subprocess.run(["kubectl", "exec", "-i", pod["name"], "--container=redis", "--", "sh", "-c", script],
+                            input="\n".join(commands) + "\n", capture_output=True, text=True, timeout=TIMEOUT)
+    return [line for line in result.stdout.splitlines() if not line.startswith("->")]
+
+
+def write(release: str, value: str) -> None:
+    commands = [f"SET {key} {value}" for key in KEYS]
+    wait_until(f"{release} takes writes", lambda: send(release, commands) == ["OK"] * len(KEYS))
+
+
+def expect_restored(value: str, pod_count: int) -> None:
+    def is_ready(pod: dict) -> bool:
+        return any(it["type"] == "Ready" and it["status"] == "True" for it in pod["status"].get("conditions", []))
+
+    wait_until("all pods are ready", lambda: [is_ready(pod) for pod in list_pods(RESTORED)] == [True] * pod_count)
+    commands = [f"GET {key}" for key in KEYS]
+    wait_until(f"all keys are '{value}'", lambda: send("restored", commands) == [value] * len(KEYS))
+
+
+def back_up(chart: str) -> str:
+    """Installs a release with the name of its chart, and removes it after one backup. Returns that backup's path."""
+    Path("my-values.yaml").write_text(SECURED)
+    run("helm", "install", chart, f"deploy/helm/{chart}", "--values=my-values.yaml", "--wait")
+    write(chart, "saved")
+    Path("my-values.yaml").write_text(SECURED + block(BACKUP, "objectStorage", "yaml"))
+    set_credentials("writer-secret")
+    log = run_block(block(BACKUP, "helm upgrade") + block(BACKUP, "create job"), redis_hive=chart)
+    print(log.splitlines()[-1], flush=True)
+    wait_until("the CronJob has the time that the alert reads", lambda: "lastSuccessfulTime" in json.loads(
+        kubectl("get", f"cronjob/{chart}-upload", "--output=json"))["status"])
+
+    set_credentials("wrong")
+    started = time.monotonic()
+    kubectl("create", "job", "refused", f"--from=cronjob/{chart}-upload")
+    kubectl("wait", "--for=condition=Failed", "job/refused", "--timeout=180s")
+    error = run_block(block((BACKUP[0], "When uploads fail"), "kubectl logs"), JOB="refused")
+    if "refuses the credentials" not in error:
+        sys.exit(f"FAILED: the job with wrong credentials says: {error}")
+    print(f"{'wrong credentials fail the job':34} {time.monotonic() - started:5.0f} s", flush=True)
+    run("helm", "uninstall", chart, "--wait")
+    return re.findall(r"Stored and verified (\S+)", log)[0]
+
+
+def restore(chart: str, values: str, pod_count: int) -> None:
+    started = time.monotonic()
+    set_credentials("writer-secret")
+    Path("restored-values.yaml").write_text(values)
+    run_block(block(RESTORE, f"helm install restored deploy/helm/{chart} "))
+    print(run_block(block(RESTORE, "kubectl logs")), end="")
+    expect_restored("saved", pod_count)
+
+    # From here on pods have to start without the bucket, and keep the newer data.
+    write("restored", "newer")
+    kubectl("delete", "secret", "backup-storage")
+    first = list_pods(RESTORED)[0]["metadata"]["name"]
+    has_volumes = kubectl("delete", "pvc", f"data-{first}", "--wait=false", "--ignore-not-found") != ""
+    kubectl("delete", "pod", first)
+    expect_restored("newer", pod_count)
+    if has_volumes:
+        kubectl("delete", "pods", RESTORED, "--grace-period=5")
+        expect_restored("newer", pod_count)
+    run("helm", "uninstall", "restored", "--wait")
+    kubectl("delete", "pods", RESTORED, "--now")
+    print(f"{'restore, and restart pods':34} {time.monotonic() - started:5.0f} s", flush=True)
+
+
+def hive() -> None:
+    back_up("redis-hive")
+    for mode in ("available", "durable", "persistent"):
+        restore("redis-hive", block(RESTORE, "mode: persistent", "yaml").replace("persistent", mode), 3)
+
+
+def cluster() -> None:
+    path = back_up("redis-hive-cluster")
+    restore("redis-hive-cluster", re.sub(r"shop/\S+", path, block(RESTORE, "shards:", "yaml")), 6)
+
+
+def main() -> None:
+    play = {"object-storage": hive, "sharding-object-storage": cluster}[sys.argv[1]]
+    kubectl("create", "namespace", "shop")
+    kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
+    kubectl("config", "set-context", "--current", "--namespace=shop")
+    create_secret("shop")
+    create_certificate()
+    server = int(run(str(ROOT / "tests/object_storage/server"), ADDRESS, mkdtemp(dir="/run")))
+    try:
+        play()
+    finally:
+        os.kill(server, signal.SIGKILL)
+    kubectl("delete", "namespace", "shop")
+    kubectl("config", "set-context", "--current", "--namespace=default")
+
+
+if __name__ == "__main__":
+    main()
