@@ -1,143 +1,173 @@
-# Every value that this chart knows. A value that the chart redis-hive has too means the same here.
-# A comment that begins with `# --` is the description in the manual's list.
+# All values of this chart, with their defaults. The chart refuses any other value.
+# FULLNAME stands for the name with which the release's objects begin: `redis-hive-cluster` if the release has that name, and
+# `shop-redis-hive-cluster` for a release named `shop`.
+# The comments that begin with `# --` also make up the table in docs/reference/chart-values.md.
 
-# -- Number of masters. A change moves slots while clients continue, and restarts no pod
+# -- Number of shards, each with one master. When you change it, the sidecars move hash slots while clients keep working, and no
+# pod restarts. To lower it, see `drainingShards`
 shards: 3
-# -- Further shards that have pods and get no slots. To shrink, lower `shards` and raise this by as much, and set it back to 0
-# when the slots have moved. An upgrade that would remove a shard with slots is refused
+# -- Number of additional shards that keep their pods while their hash slots move away. To go from 4 shards to 3, set `shards: 3`
+# and `drainingShards: 1`, and set it back to 0 when the slots have moved. The chart refuses an upgrade that would remove a shard
+# that still has slots
 drainingShards: 0
-# -- Copies of each shard, with its master
+# -- Number of pods in each shard: the master and its replicas
 nodesPerShard: 2
-# -- `required`: a pod stays pending rather than share a machine with a copy of its shard. `preferred`: it may share one.
-# With both, a new pod prefers the machine with the fewest pods of the cluster
+# -- With `required`, two pods of one shard never share a Kubernetes node, even if a pod must stay Pending. With `preferred`, they
+# may share one. Either way, a new pod prefers the Kubernetes node with the fewest pods of this release
 antiAffinity: required
 
-# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and
-# `imagePullSecrets` are added to this chart's
+# -- Values shared with a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and
+# `imagePullSecrets` are added to this chart's pull secrets
 global: {}
-# -- Replaces the chart's name in the names of objects
+# -- Replaces the chart's name in the names and labels of the Kubernetes objects. Do not change it after the installation
 nameOverride: ""
-# -- Replaces the whole name on which the names of all objects are based. The volumes belong to that name and the
-# namespace, so it must never change
+# -- Replaces FULLNAME, the name with which the names of all Kubernetes objects begin. It is cut to 44 characters. Never change it
+# after the installation, because the data on the volumes is tied to that name and the namespace
 fullnameOverride: ""
-# -- Labels of all objects
+# -- Labels to add to all Kubernetes objects of the release
 commonLabels: {}
-# -- Annotations of all objects
+# -- Annotations to add to all Kubernetes objects of the release
 commonAnnotations: {}
 
-# -- Seconds that a stopping pod may take. A master that finds no successor stays until 30 s before that
+# -- How many seconds a pod may take to stop. If no replica can take over, a stopping master keeps serving until 30 s before this
+# time ends
 terminationGracePeriodSeconds: 90
-# -- Seconds that a new pod must be ready before it counts as available. A rollout may not wait for that, and does not at least up
-# to Kubernetes 1.34. To wait for load balancers, set `external.waitSeconds`
+# -- How many seconds a new pod must be ready before Kubernetes calls it available. It does not slow down a rollout, at least up
+# to Kubernetes 1.34, so use `external.waitSeconds` to wait for load balancers
 minReadySeconds: 5
-# -- Number of old revisions to keep
+# -- How many old revisions of the pod template Kubernetes keeps
 revisionHistoryLimit: 10
 
 persistence:
-  # -- Give each pod a volume, so that the data outlives all pods. It cannot be switched on or off in a running cluster
+  # -- Give each pod a persistent volume, so that the data survives the loss of all pods. You cannot switch it on or off after the
+  # installation
   enabled: false
-  # -- Size of each volume: eight times `maxmemory`. A first installation with less than four times is refused
+  # -- Size of each pod's volume. Make it eight times `maxmemory`, to leave room for rewrites of the append-only file and for full
+  # syncs. A new installation with less than four times `maxmemory` is refused
   size: 8Gi
-  # -- Storage class of the volumes; empty: the default of Kubernetes; `-`: no class
+  # -- StorageClass of the volumes. If empty, the default StorageClass of Kubernetes is used. `-` requests volumes without a class
   storageClass: ""
-  # -- When Redis writes to the disk: `everysec`, or `always` before it replies. `appendfsync always` in `redis.config` counts too
+  # -- When Redis syncs its append-only file to the disk: `everysec` (once a second) or `always` (before each reply). A line
+  # `appendfsync always` in `redis.config` overrides `everysec`
   appendfsync: everysec
   retention:
-    # -- `Retain` keeps the volumes after `helm uninstall` and those of a removed shard, `Delete` deletes them with the data
+    # -- What happens to the volumes when you uninstall the release or remove a shard: `Retain` keeps them, and `Delete` deletes
+    # them with the data
     whenDeleted: Retain
-    # -- `Retain` keeps the volume of a pod that is scaled away. With `Delete`, scaling to 0 deletes a shard's data
+    # -- What happens to a pod's volume when you scale a shard down: `Retain` keeps it, and `Delete` deletes it. With `Delete`,
+    # scaling a StatefulSet to 0 deletes all data of its shard
     whenScaled: Retain
 
 auth:
-  # -- Create the Secret with random passwords if it does not exist. Helm never changes or deletes that Secret afterwards.
-  # `helm template` and Argo CD cannot see whether the Secret exists, so the chart refuses this value there
+  # -- Create the Secret with a random Redis password and sidecar secret, unless it exists. No upgrade, rollback or uninstall
+  # changes or deletes it. Under Argo CD or `helm template` the chart cannot see whether the Secret exists, and refuses this value
   generate: false
-  # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
-  # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
+  # -- Name of your own Secret with the Redis password and the sidecars' secret. It may be a template, such as
+  # `{{ .Release.Name }}-redis`. If empty, the Secret is called FULLNAME, and you create it unless you set `auth.generate`, or
+  # `auth.redisPassword` and `auth.hiveSecret`
   existingSecret: ""
   keys:
-    # -- Key of the Secret with the passwords of Redis, one per line. The first is used, all are accepted
+    # -- Key in the Secret that holds the Redis password. During a rotation it holds one password per line: the sidecars log in
+    # with the first, and Redis accepts all
     redisPassword: redis-password
-    # -- Key of the Secret with the secrets of the nodes, one per line. The first is used, all are accepted
+    # -- Key in the Secret that holds the secret with which the sidecars authenticate each other. During a rotation it holds one
+    # secret per line: the sidecars use the first, and accept all
     hiveSecret: hive-secret
-  # -- Password of Redis. It stays readable in the values of the release, so prefer an existing Secret
+  # -- Redis password, from which the chart creates the Secret together with `auth.hiveSecret`. `helm get values` shows it, so
+  # prefer `auth.generate` or `auth.existingSecret`
   redisPassword: ""
-  # -- Secret of the nodes, at least 16 characters without blanks. It stays readable in the values of the release, so prefer an existing Secret
+  # -- Secret with which the sidecars authenticate each other: at least 16 characters, without spaces. Set it together with
+  # `auth.redisPassword`. `helm get values` shows it, so prefer `auth.generate` or `auth.existingSecret`
   hiveSecret: ""
-  # -- ACL user with which redis-hive logs in to Redis. It is created with the rights that it needs; empty: the
-  # default user
+  # -- Redis ACL user with which the sidecars log in. The user is created with the permissions that it needs. If empty, they log
+  # in as `default`
   username: ""
 
-# -- Users of applications, by name: `shop: {rules: "~shop:* +@all -@dangerous"}`. The passwords, one per line, are in the
-# Secret `secret` (default: the name of the release's objects and `-users`) under `key` (default: the user's name)
+# -- Redis ACL users for your applications, such as `shop: {rules: "~shop:* +@all -@dangerous"}`. Put each user's passwords, one
+# per line, into the Secret FULLNAME-users, with the user's name as the key. To use another Secret or key, add `secret` or `key`
+# beside `rules`
 users: {}
 
 tls:
-  # -- Redis accepts only TLS, from clients, replicas, redis-hive and on the bus. It cannot be switched on or off in a running cluster
+  # -- Make Redis accept only TLS connections, from clients, replicas and sidecars, and on the cluster bus. You cannot switch it
+  # on or off in a running Redis Cluster
   enabled: false
-  # -- Existing Secret with certificate, key and CA, or a template; empty: the name of the release's objects and `-tls`
+  # -- Name of the Secret with the certificate, its private key and the CA certificate. It may be a template. If empty, the Secret
+  # is called FULLNAME-tls
   existingSecret: ""
   keys:
-    # -- Key of the Secret with the certificate
+    # -- Key in the TLS Secret that holds the certificate
     cert: tls.crt
-    # -- Key of the Secret with the private key
+    # -- Key in the TLS Secret that holds the private key
     key: tls.key
-    # -- Key of the Secret with the certificate of the CA
+    # -- Key in the TLS Secret that holds the CA certificate
     ca: ca.crt
-  # -- Name that the certificates of all servers contain; empty: the name of the release's objects
+  # -- Name that the sidecars expect in the certificate of every Redis server. If empty, they expect FULLNAME
   serverName: ""
-  # -- Client certificates: `required`, `optional` or `none`
+  # -- Whether Redis asks clients for a TLS certificate: `required`, `optional` or `none`
   clientCertificates: optional
   certManager:
-    # -- Switch TLS on, with a certificate that cert-manager issues and renews. It covers the Service and the names of all pods
+    # -- Switch TLS on, with a certificate that cert-manager issues and renews. The certificate covers the Service and the DNS
+    # names of all pods
     enabled: false
-    # -- Your issuer, such as `{kind: ClusterIssuer, name: company}`; empty: a CA for this cluster alone
+    # -- The cert-manager issuer that signs the certificate, such as `{kind: ClusterIssuer, name: company}`. If empty, the chart
+    # creates a CA for this release alone
     issuerRef: {}
-    # -- More DNS names or IP addresses for the certificate
+    # -- Additional DNS names or IP addresses for the certificate, such as the name of a load balancer
     extraNames: []
-    # -- DNS domain of Kubernetes, for the full names of the Service and the pods. `podServices` and `hostnames` use it too
+    # -- DNS domain of your Kubernetes cluster, for the fully qualified names in the certificate. `podServices` and `hostnames`
+    # use it too, also without TLS
     clusterDomain: cluster.local
 
 podServices:
-  # -- Recommended. Each pod gets a ClusterIP Service, and redirects name it as `POD.NAMESPACE.svc.cluster.local`, so clients keep
-  # valid addresses through a rollout. It takes precedence over `hostnames.enabled`, and `external.enabled` over both
+  # -- Recommended. Give each pod a ClusterIP Service, and redirect clients to `POD.NAMESPACE.svc.cluster.local`, so that the
+  # addresses that clients know stay valid through a rollout. It overrides `hostnames.enabled`, and `external.enabled` overrides
+  # both
   enabled: false
 
 hostnames:
-  # -- Redirects name a pod `POD.NAME-peers.NAMESPACE.svc.cluster.local` instead of by its address, as clients with TLS need it
+  # -- Redirect clients to a pod's DNS name, `POD.FULLNAME-peers.NAMESPACE.svc.cluster.local`, instead of its IP address. TLS
+  # clients need a name to verify the certificate
   enabled: false
 
 external:
-  # -- A Service for each pod, for clients outside of Kubernetes. Redirects then lead all clients to `external.hostname`
+  # -- Give each pod a Service for clients outside Kubernetes. Redis then redirects all clients, also clients inside Kubernetes,
+  # to `external.hostname`
   enabled: false
-  # -- Name under which clients reach a pod, such as `{pod}.redis.example.com`. With `firstPort` it may lack `{pod}`
+  # -- DNS name at which clients reach a pod, such as `{pod}.redis.example.com`, where `{pod}` stands for the pod's name. With
+  # `external.firstPort`, all pods may share one name
   hostname: ""
-  # -- A multiple of 10: each pod gets the port `firstPort` + 10 × shard + ordinal, which needs Valkey 9; 0: all pods have 6379
+  # -- Set a multiple of 10 to give each pod its own port: `firstPort` + 10 × the shard's number + the pod's ordinal. That needs
+  # Valkey 9. With 0, all pods use port 6379
   firstPort: 0
-  # -- Type of these Services: `LoadBalancer`, `ClusterIP` behind your own gateway, or `NodePort` with the ports of `firstPort`.
-  # From outside, the NetworkPolicy admits only `loadBalancerSourceRanges` and `networkPolicy.clients`
+  # -- Type of the pods' external Services: `LoadBalancer`, `ClusterIP` (behind your own gateway) or `NodePort` (with the ports
+  # from `external.firstPort`). The NetworkPolicy blocks clients outside Kubernetes unless you list them in
+  # `external.loadBalancerSourceRanges` or `networkPolicy.clients`
   type: LoadBalancer
-  # -- Class of the load balancers
+  # -- Load balancer class of the pods' external Services
   loadBalancerClass: ""
-  # -- CIDR ranges that may use the load balancers. The NetworkPolicy admits them too
+  # -- CIDR ranges that may connect to the pods' load balancers. The NetworkPolicy allows them too
   loadBalancerSourceRanges: []
-  # -- `Local` keeps the addresses of clients, `Cluster` uses all machines; empty: the default of Kubernetes
+  # -- External traffic policy of the pods' external Services: `Local` preserves the clients' IP addresses, and `Cluster` routes
+  # through any Kubernetes node. If empty, the default of Kubernetes is used
   externalTrafficPolicy: ""
-  # -- Seconds that a load balancer may need until it reaches a replaced pod. For this time a new replica is not ready, so a
-  # rollout waits, and the replica takes over only from a dead master
+  # -- How many seconds your load balancer needs to reach a pod that was replaced. A new replica stays unready for this time, so a
+  # rollout waits, and the replica becomes master only if its master dies
   waitSeconds: 0
-  # -- Annotations of these Services. `{pod}` and `{hostname}` in their values are replaced
+  # -- Annotations of the pods' external Services. In their values, `{pod}` and `{hostname}` stand for the pod's name and its
+  # external DNS name
   annotations: {}
 
 backup:
-  # -- Schedule of a CronJob that writes backups to `backup.volume`, such as `0 */6 * * *`; empty: no backups
+  # -- When a CronJob writes a backup to `backup.volume`, in cron format, such as `0 */6 * * *`. If empty, no backups are written
+  # to that volume
   schedule: ""
-  # -- Number of backups that stay
+  # -- How many backups are kept on `backup.volume`. Older backups are deleted
   keep: 28
-  # -- Volume for the files, as in a pod, such as `persistentVolumeClaim: {claimName: backups}`
+  # -- The volume that holds the backups, written like a volume of a pod, such as `persistentVolumeClaim: {claimName: backups}`
   volume: {}
-  # -- A backup on that volume, or the RDB file of a hive, with which new volumes begin. It needs `persistence`. Remove it once
-  # the cluster runs
+  # -- Name of a backup on `backup.volume`, or of a hive's RDB file there, which pods with new, empty volumes load. It needs
+  # `persistence.enabled`. Remove this value once the restored Redis Cluster runs
   restoreFrom: ""
   # Backups in an S3 bucket. They need none of the values above: docs/operate/backup.md#to-object-storage
   objectStorage:
@@ -188,25 +218,27 @@ backup:
       limits:
         memory: 512Mi
 
+# The redis-hive sidecar, which is the container `hive` in each pod.
 hive:
   image:
-    # -- Registry of the redis-hive image, such as `registry.example.com:5000`
+    # -- Registry of the sidecar's image, such as `registry.example.com:5000`
     registry: ""
-    # -- Repository of the redis-hive image
+    # -- Repository of the sidecar's image
     repository: redis-hive
-    # -- Tag of the redis-hive image; empty: the chart's appVersion
+    # -- Tag of the sidecar's image. If empty, the chart's appVersion is used
     tag: ""
-    # -- Digest of the redis-hive image, `sha256:...`; it goes before the tag
+    # -- Digest of the sidecar's image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the sidecar's image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- More environment variables of redis-hive, such as `HIVE_LOG_LEVEL`
+  # -- Additional environment variables for the sidecar, such as `HIVE_LOG_LEVEL`
   extraEnv: []
-  # -- ConfigMaps and Secrets with further environment variables of redis-hive
+  # -- ConfigMaps and Secrets with additional environment variables for the sidecar, written like `envFrom` of a container
   extraEnvFrom: []
-  # -- More mounts of redis-hive
+  # -- Additional volume mounts for the sidecar. Define the volumes in `extraVolumes`
   extraVolumeMounts: []
-  # -- Requests and limits of redis-hive
+  # -- Requests and limits of the sidecar, of the job that writes backups to `backup.volume`, and of the hook pods that check an
+  # upgrade or a rollback
   resources:
     requests:
       cpu: 50m
@@ -218,27 +250,29 @@ hive:
 
 redis:
   image:
-    # -- Registry of the image of Redis or Valkey
+    # -- Registry of the Redis or Valkey image
     registry: docker.io
-    # -- Repository of the image of Redis or Valkey
+    # -- Repository of the Redis or Valkey image
     repository: valkey/valkey
-    # -- Tag of the image of Redis or Valkey. A change of `shards` needs Valkey 9 or Redis 8.4
+    # -- Tag of the Redis or Valkey image. To change `shards` later, you need at least Valkey 9 or Redis 8.4
     tag: 9.1-alpine
-    # -- Digest of the image of Redis or Valkey, `sha256:...`; it goes before the tag
+    # -- Digest of the Redis or Valkey image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the Redis or Valkey image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- Lines of redis.conf. They cannot undo the settings that the sidecar relies on. `dir` and `logfile` have no effect
+  # -- Lines for redis.conf. They cannot override the settings that the sidecar relies on. `dir` and `logfile` have no effect
   config: |
     maxmemory-policy noeviction
-  # -- `maxmemory` in percent of the container's memory limit, unless `redis.config` sets it; 0: no `maxmemory`.
-  # Copying the data to a new replica may need as much again. With many writes use 33
+  # -- Sets `maxmemory` to this percentage of the Redis container's memory limit, unless `redis.config` sets `maxmemory`. Do not
+  # raise it, because a full sync to a replica can double the memory that Redis uses. Use 33 if clients write a lot. With 0, the
+  # chart sets no `maxmemory`
   maxmemoryPercent: 50
-  # -- More environment variables of Redis
+  # -- Additional environment variables for the Redis container
   extraEnv: []
-  # -- More mounts of Redis
+  # -- Additional volume mounts for the Redis container. Define the volumes in `extraVolumes`
   extraVolumeMounts: []
-  # -- Requests and limits of Redis; without `persistence`, ephemeral storage is at least twice `maxmemory`
+  # -- Requests and limits of the Redis container. Without persistent volumes, `ephemeral-storage` must be at least twice
+  # `maxmemory`, because a replica stores a full sync in a file
   resources:
     requests:
       cpu: 100m
@@ -251,34 +285,35 @@ redis:
 services:
   # -- IP family policy of the Services for clients: `SingleStack`, `PreferDualStack` or `RequireDualStack`
   ipFamilyPolicy: ""
-  # -- IP families of the Services for clients: `IPv4`, `IPv6` or both. Nodes and the headless Service use the first
-  # family of Kubernetes
+  # -- IP families of the Services for clients: `IPv4`, `IPv6` or both. The Redis servers and the headless Service always use the
+  # primary IP family of your Kubernetes cluster
   ipFamilies: []
   peers:
-    # -- Annotations of the headless Service
+    # -- Annotations of the headless Service through which the sidecars find each other
     annotations: {}
 
 networkPolicy:
-  # -- Restrict access to the ports by a NetworkPolicy. The bus has no login, and only this keeps other pods from it
+  # -- Create a NetworkPolicy that restricts who can connect to the pods. The cluster bus of Redis has no password, so only this
+  # policy keeps other pods away from it
   enabled: true
-  # -- Clients that may read and write, as peers of a NetworkPolicy rule
+  # -- Who may connect to Redis, written like `from` in a NetworkPolicy. By default, all pods in the release's namespace may
   clients:
     - podSelector: {}
-  # -- Clients that may read metrics and state, as peers of a NetworkPolicy rule
+  # -- Who may read the metrics and the status over HTTP, written like `from` in a NetworkPolicy
   metrics:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
-  # -- More rules for incoming traffic
+  # -- Additional ingress rules for the NetworkPolicy
   extraIngress: []
-  # -- More rules for outgoing traffic
+  # -- Additional egress rules for the NetworkPolicy
   extraEgress: []
 
 podDisruptionBudget:
-  # -- Let drains evict only one pod of a shard at a time
+  # -- Create a PodDisruptionBudget for each shard, so that draining Kubernetes nodes evicts only one pod of a shard at a time
   enabled: true
 
-# -- Secrets for pulling images, each `{name: ...}`; a name may be a template
+# -- Secrets for pulling the images, each written as `{name: ...}`. A name may be a template
 imagePullSecrets: []
 # -- Priority class of the pods
 priorityClassName: ""
@@ -292,35 +327,35 @@ nodeSelector: {}
 tolerations: []
 # -- Affinity of the pods, in addition to `antiAffinity`
 affinity: {}
-# -- Topology spread of the pods; null: over machines and zones where possible. With `matchLabelKeys: [redis-hive/shard]`,
-# a constraint spreads the copies of each shard
+# -- Topology spread constraints of the pods. With null, the pods are spread over Kubernetes nodes and zones where possible. Add
+# `matchLabelKeys: [redis-hive/shard]` to a constraint to spread the pods of each shard separately
 topologySpreadConstraints: null
-# -- More labels of the pods
+# -- Additional labels for the pods
 podLabels: {}
-# -- More annotations of the pods
+# -- Additional annotations for the pods
 podAnnotations: {}
-# -- Host aliases of the pods
+# -- Additional entries for `/etc/hosts` in the pods
 hostAliases: []
 # -- DNS settings of the pods
 dnsConfig: {}
 
 security:
-  # -- User of all containers; 0 or null: chosen by the platform
+  # -- User ID of all containers. 0 or null does not mean root: it lets the platform choose the ID, as OpenShift requires
   runAsUser: 65532
-  # -- Group of all containers; 0 or null: chosen by the platform
+  # -- Group ID of all containers. 0 or null lets the platform choose the ID, as OpenShift requires
   runAsGroup: 65532
-  # -- Group of mounted files; 0 or null: chosen by the platform
+  # -- ID of the group that owns the mounted volumes and Secrets. 0 or null lets the platform choose the ID, as OpenShift requires
   fsGroup: 65532
 
-# -- More volumes of the pods
+# -- Additional volumes for the Redis pods
 extraVolumes: []
-# -- More containers of the pods
+# -- Additional containers for the Redis pods
 extraContainers: []
-# -- More init containers of the pods; they run before Redis starts
+# -- Additional init containers for the Redis pods. They run before Redis starts
 extraInitContainers: []
 
 exporter:
-  # -- A redis_exporter in each pod
+  # -- Run redis_exporter beside each Redis, to give Prometheus the metrics of Redis itself
   enabled: false
   image:
     # -- Registry of the exporter's image
@@ -329,14 +364,15 @@ exporter:
     repository: oliver006/redis_exporter
     # -- Tag of the exporter's image
     tag: v1.74.0
-    # -- Digest of the exporter's image, `sha256:...`; it goes before the tag
+    # -- Digest of the exporter's image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the exporter's image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- Key of the Secret with the exporter's passwords: `{"redis://127.0.0.1:6379": "PASSWORD"}`, with `rediss` for
-  # TLS. Empty: each pod makes a user for its exporter; with a login in `extraEnv`, `exporter-passwords.json`
+  # -- Usually empty, because each pod creates a Redis user for its exporter. To provide the password yourself, name a key in the
+  # Secret that holds `{"redis://127.0.0.1:6379": "PASSWORD"}` (`rediss` with TLS). With a login in `exporter.extraEnv`, no user
+  # is created, and the key defaults to `exporter-passwords.json`
   passwordsKey: ""
-  # -- More environment variables of the exporter
+  # -- Additional environment variables for the exporter
   extraEnv: []
   # -- Requests and limits of the exporter
   resources:
@@ -349,40 +385,42 @@ exporter:
       ephemeral-storage: 64Mi
 
 monitoring:
-  # -- Add the annotations `prometheus.io/scrape`, `port` and `path` to the pods. Not together with a PodMonitor
+  # -- Add the annotations `prometheus.io/scrape`, `prometheus.io/port` and `prometheus.io/path` to the pods, for a Prometheus
+  # without the operator. It cannot be combined with `monitoring.podMonitor.enabled`
   scrapeAnnotations: false
   podMonitor:
-    # -- A PodMonitor for the Prometheus operator, whose CRDs must be there
+    # -- Create a PodMonitor, so that Prometheus scrapes the pods. It needs the CRDs of the Prometheus operator
     enabled: false
-    # -- Scrape interval
+    # -- How often Prometheus scrapes the pods
     interval: 15s
-    # -- More labels of the PodMonitor, such as the label that your Prometheus selects on
+    # -- Additional labels for the PodMonitor, such as the label by which your Prometheus selects PodMonitors
     labels: {}
   rules:
-    # -- A PrometheusRule with the alerts. They cover all clusters, so enable them in one release
+    # -- Create a PrometheusRule with the alerts. They cover all releases of this chart that Prometheus scrapes, so enable this in
+    # only one release
     enabled: false
-    # -- More labels of the PrometheusRule, such as the label that your Prometheus selects on
+    # -- Additional labels for the PrometheusRule, such as the label by which your Prometheus selects rules
     labels: {}
-    # -- Address of the runbook, up to the `#`; empty: the page in the repository
+    # -- URL of the runbook page to which the alerts link, without a `#` part. If empty, they link to the page in the repository
     runbook: ""
   dashboard:
-    # -- A ConfigMap with the dashboard, for the sidecar of Grafana. It covers all clusters, so enable it in one release
+    # -- Create a ConfigMap with the Grafana dashboard. It shows all releases of this chart, so enable this in only one release
     enabled: false
-    # -- Labels that the sidecar selects on
+    # -- Labels by which Grafana's dashboard sidecar finds the ConfigMap with the dashboard
     labels:
       grafana_dashboard: "1"
-    # -- Annotations of the ConfigMap, such as its folder in Grafana
+    # -- Annotations of the ConfigMap with the dashboard, for example to choose its folder in Grafana
     annotations: {}
 
 upgradeCheck:
-  # -- Refuse an upgrade that changes the pods while the rollout would stop the only copy of a shard. The check for shards
-  # that still have slots always runs
+  # -- Refuse an upgrade that restarts the pods while only one pod of some shard has that shard's data. Even if false, the chart
+  # refuses to remove a shard that still has hash slots
   enabled: true
 
 test:
-  # -- `helm test` writes and reads keys in every shard, in a pod with the image of Redis
+  # -- Let `helm test` write and read keys in every shard, from a pod with the Redis image
   enabled: true
-  # -- Requests and limits of that pod
+  # -- Requests and limits of the `helm test` pod
   resources:
     requests:
       cpu: 10m

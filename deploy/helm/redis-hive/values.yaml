@@ -1,67 +1,83 @@
-# Every value that this chart knows. values.schema.json refuses any other; the manual lists them all.
-# A comment that begins with `# --` is the description in that list.
+# All values of this chart, with their defaults. The chart refuses any other value.
+# FULLNAME stands for the name with which the release's objects begin: `redis-hive` if the release has that name, and
+# `shop-redis-hive` for a release named `shop`.
+# The comments that begin with `# --` also make up the table in docs/reference/chart-values.md.
 
-# -- Values of a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed,
-# `imagePullSecrets` are added to this chart's, and `defaultStorageClass` or `storageClass` applies to the volumes
+# -- Values shared with a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed,
+# `imagePullSecrets` are added to this chart's pull secrets, and `defaultStorageClass` or `storageClass` applies to the volumes
 global: {}
-# -- Replaces the chart's name in the names of objects
+# -- Replaces the chart's name in the names and labels of the Kubernetes objects. Do not change it after the installation
 nameOverride: ""
-# -- Replaces the whole name on which the names of all objects are based
+# -- Replaces FULLNAME, the name with which the names of all Kubernetes objects begin. It is cut to 44 characters. Never change it
+# after the installation, because the pods and volumes belong to that name
 fullnameOverride: ""
-# -- Labels of all objects
+# -- Labels to add to all Kubernetes objects of the release
 commonLabels: {}
-# -- Annotations of all objects
+# -- Annotations to add to all Kubernetes objects of the release
 commonAnnotations: {}
 
-# -- What acknowledged writes survive: `available` (planned changes), `durable` (also the loss of any one pod) or `persistent`
-# (also the loss of all pods). It sets `kind`, `quorum`, `syncReplicas` and `persistence.enabled`. If empty, these four values decide
+# -- Which failures an acknowledged write survives: `available` (planned changes only), `durable` (also the loss of any one pod)
+# or `persistent` (also the loss of all pods). The mode sets `kind`, `quorum`, `syncReplicas`, `persistence.enabled` and
+# `persistence.appendfsync` for you. If empty, those values decide, and their defaults give the available mode. Before you change
+# the mode of a running hive, read docs/start/modes.md
 mode: ""
-# -- `Deployment` or `StatefulSet`. `auto` keeps the kind that the release has; a new one gets a StatefulSet with a
-# `quorum` above 1, a witness or `persistence`, else a Deployment
+# -- Whether the pods belong to a `Deployment` or a `StatefulSet`. `auto` keeps the kind of a running release, and gives a new
+# release a StatefulSet if it has a quorum above 1, a witness or volumes. Under Argo CD or `helm template`, always name the kind.
+# Do not change the kind of a running hive here, because all pods would stop at once and lose the data
 kind: auto
-# -- Number of pods with a Redis and a sidecar
+# -- Number of pods with a Redis and a sidecar, including the master's pod
 replicas: 3
-# -- Nodes that must support a leader, the witness included: more than half of all, or 1 for no quorum. Above 1,
-# rollouts use no surge pod, which would be one more node
+# -- How many pods, including a witness, must support the leader. Set it to more than half of all pods, so that a network
+# partition cannot produce two masters. 1 means no quorum, or a majority if `mode` is `durable` or `persistent`. With a quorum,
+# rollouts start no extra pod, because it would change the majority
 quorum: 1
-# -- Number of replicas that must be connected for the master to accept writes
+# -- How many replicas must be connected for the master to accept writes. Unlike with `syncReplicas`, a write does not wait for
+# them
 minReplicasToWrite: 0
-# -- Number of other nodes that must have a write before its reply goes out; 0: none. With 1, acknowledged writes survive
-# the loss of any one pod. Needs a `quorum`
+# -- How many replicas must have a write before the client gets its reply. With 1, acknowledged writes survive the loss of any one
+# pod. It needs a `quorum` above 1. If `mode` is `durable` or `persistent`, it is at least 1
 syncReplicas: 0
-# -- How Redis is made to stop last: `always` runs it as a native sidecar, `never` gives it a preStop hook that waits
-# for redis-hive, `auto` means `always` from Kubernetes 1.29 on
+# -- How Redis is kept running in a stopping pod until the sidecar has finished its switchover. `always` runs Redis as a native
+# sidecar container of Kubernetes, `never` gives Redis a preStop hook that waits, and `auto` chooses `always` from Kubernetes 1.29
+# on
 nativeSidecar: auto
-# -- Seconds that a stopping pod may take. Almost never used up; it keeps the last copy alive while a new pod copies it
+# -- How many seconds a pod may take to stop. Pods rarely need that long, but the last pod that has the data must stay until a new
+# pod has copied it
 terminationGracePeriodSeconds: 600
-# -- Seconds that a new pod must be ready before a Deployment stops the next old one. In the rollout of a StatefulSet, Kubernetes
-# may ignore it, and does so at least up to 1.34
+# -- How many seconds a new pod must be ready before a Deployment stops the next old pod. For this chart's StatefulSet, Kubernetes
+# ignores it during a rollout, at least up to version 1.34
 minReadySeconds: 5
-# -- Number of old revisions to keep
+# -- How many old revisions of the pod template Kubernetes keeps
 revisionHistoryLimit: 10
-# -- Seconds after which a rollout counts as stuck
+# -- After how many seconds without progress Kubernetes reports the rollout of a Deployment as failed
 progressDeadlineSeconds: 3600
 
 persistence:
-  # -- Give each pod a volume, so that the data outlives all pods. Needs a `quorum`, and Redis 7.0 or newer, or Valkey
+  # -- Give each pod a persistent volume, so that the data survives the loss of all pods. `mode: persistent` sets it for you. It
+  # needs a `quorum`, and Redis 7.0 or newer, or Valkey
   enabled: false
-  # -- Size of each volume: eight times `maxmemory`
+  # -- Size of each pod's volume. Make it eight times `maxmemory`, to leave room for rewrites of the append-only file and for full
+  # syncs
   size: 8Gi
-  # -- Storage class of the volumes; empty: that of `global`, else the cluster's default; `-`: no class
+  # -- StorageClass of the volumes. If empty, the class from `global` is used, or else the default StorageClass of Kubernetes. `-`
+  # requests volumes without a class
   storageClass: ""
-  # -- When Redis writes to the disk: `everysec`, or `always` before it replies. `appendfsync always` in `redis.config` counts too
+  # -- When Redis syncs its append-only file to the disk: `everysec` (once a second) or `always` (before each reply). Both
+  # `mode: persistent` and a line `appendfsync always` in `redis.config` override `everysec`
   appendfsync: everysec
-  # -- After a total outage, wait for every member's volume, also where a quorum of them would do. Set it before you
-  # restore or clone a snapshot of a volume
+  # -- After all pods have stopped, start the hive only when every pod is back with its volume, instead of a quorum of them. Set
+  # it before you restore or clone a volume snapshot, because the hive could otherwise start from the snapshot's old data
   waitForAllVolumes: false
   retention:
-    # -- `Retain` keeps the volumes after `helm uninstall`, `Delete` deletes them with the data
+    # -- What `helm uninstall` does to the volumes: `Retain` keeps them, and `Delete` deletes them with the data
     whenDeleted: Retain
-    # -- `Retain` keeps the volume of a pod that is scaled away. With `Delete`, scaling to 0 deletes all data
+    # -- What happens to a pod's volume when you scale down: `Retain` keeps it, and `Delete` deletes it. With `Delete`, scaling to
+    # 0 deletes all data
     whenScaled: Retain
 
 witness:
-  # -- A node without a Redis that only votes. Two data nodes and a witness with quorum 2 survive the loss of any one
+  # -- Add a witness: a small pod without Redis that votes in elections. With `replicas: 2`, a witness and `quorum: 2`, the hive
+  # keeps its quorum when any one of the three pods is lost
   enabled: false
   # -- Requests and limits of the witness
   resources:
@@ -72,120 +88,135 @@ witness:
     limits:
       memory: 128Mi
       ephemeral-storage: 128Mi
-  # -- Node selector of the witness; empty: `nodeSelector`
+  # -- Node selector of the witness pod. If empty, the top-level `nodeSelector` is used
   nodeSelector: {}
-  # -- Tolerations of the witness; empty: `tolerations`
+  # -- Tolerations of the witness pod. If empty, the top-level `tolerations` are used
   tolerations: []
-  # -- Affinity of the witness; empty: `affinity`
+  # -- Affinity of the witness pod. If empty, the top-level `affinity` is used
   affinity: {}
 
-# Several sites, or nodes that no Service lists.
+# For one hive whose pods run at several sites, such as several Kubernetes clusters.
 sites:
-  # -- Identity of the hive, the same at all sites; empty: the name of the headless Service
+  # -- Name of the hive, which must be the same at all sites, because only sidecars with the same name work together. If empty,
+  # the name of the headless Service is used
   name: ""
-  # -- Addresses of nodes at other sites. The NetworkPolicy admits them
+  # -- IP addresses of the hive's pods at other sites. The NetworkPolicy allows traffic with these addresses
   peers: []
-  # -- DNS names that list more nodes, beside the headless Service of this release. Add NetworkPolicy rules for them
-  # yourself
+  # -- DNS names that resolve to more pods of the hive, in addition to this release's headless Service. You must add NetworkPolicy
+  # rules for those pods yourself
   services: []
-  # -- What the names of this site's nodes begin with, such as `paris-`. The rest is the name of the pod
+  # -- Prefix that makes the pod names of this site unique in `sites.members`. With `paris-`, the pod `redis-hive-0` is called
+  # `paris-redis-hive-0` there
   prefix: ""
-  # -- Names of the nodes at all sites that count for the `quorum`, such as `paris-redis-hive-0`; a witness as
-  # `NAME:witness`. Empty: the nodes of this release, or, with nodes elsewhere, every address that is found
+  # -- Names of the voting pods at all sites, such as `paris-redis-hive-0`. Write a witness as `NAME:witness`. If empty, the pods
+  # of this release vote, or, with `sites.peers` or `sites.services`, every address that the sidecars find
   members: []
 
 auth:
-  # -- Use a password for Redis and a secret between the nodes. Without them, any client that reaches a port has full access
+  # -- Protect Redis with a password, and let the sidecars authenticate each other with a secret. If false, any client that
+  # reaches a port has full access
   enabled: true
-  # -- Create the Secret with random passwords if it does not exist. Helm never changes or deletes that Secret afterwards.
-  # `helm template` and Argo CD cannot see whether the Secret exists, so the chart refuses this value there
+  # -- Create the Secret with a random Redis password and sidecar secret, unless it exists. No upgrade, rollback or uninstall
+  # changes or deletes it. Under Argo CD or `helm template` the chart cannot see whether the Secret exists, and refuses this value
   generate: false
-  # -- Name of an existing Secret, or a template such as `{{ .Release.Name }}-redis`. Empty:
-  # the name of the release's objects; the chart creates that Secret if `auth.redisPassword` and `auth.hiveSecret` are set, otherwise you create it
+  # -- Name of your own Secret with the Redis password and the sidecars' secret. It may be a template, such as
+  # `{{ .Release.Name }}-redis`. If empty, the Secret is called FULLNAME, and you create it unless you set `auth.generate`, or
+  # `auth.redisPassword` and `auth.hiveSecret`
   existingSecret: ""
   keys:
-    # -- Key of the Secret with the passwords of Redis, one per line. The first is used, all are accepted
+    # -- Key in the Secret that holds the Redis password. During a rotation it holds one password per line: the sidecars log in
+    # with the first, and Redis accepts all
     redisPassword: redis-password
-    # -- Key of the Secret with the secrets of the nodes, one per line. The first is used, all are accepted
+    # -- Key in the Secret that holds the secret with which the sidecars authenticate each other. During a rotation it holds one
+    # secret per line: the sidecars use the first, and accept all
     hiveSecret: hive-secret
-    # -- Key of the Secret with the view secrets, one per line. They allow reading clients and imports, but no changes; empty: none
+    # -- Key in the Secret that holds read-only secrets, one per line. Such a secret lets a person list the hive's clients and
+    # imports, but change nothing. If empty, there are no read-only secrets
     viewSecret: ""
-  # -- Password of Redis. It stays readable in the values of the release, so prefer an existing Secret
+  # -- Redis password, from which the chart creates the Secret together with `auth.hiveSecret`. `helm get values` shows it, so
+  # prefer `auth.generate` or `auth.existingSecret`
   redisPassword: ""
-  # -- Secret of the nodes, at least 16 characters without blanks. It stays readable in the values of the release, so prefer an existing Secret
+  # -- Secret with which the sidecars authenticate each other: at least 16 characters, without spaces. Set it together with
+  # `auth.redisPassword`. `helm get values` shows it, so prefer `auth.generate` or `auth.existingSecret`
   hiveSecret: ""
-  # -- ACL user with which redis-hive and replicas log in to Redis. It is created with the rights that it needs; empty: the
-  # default user
+  # -- Redis ACL user with which the sidecars and the replicas log in. The user is created with the permissions that it needs. If
+  # empty, they log in as `default`
   username: ""
 
-# -- Users of applications, by name: `shop: {rules: "~shop:* +@all -@dangerous"}`. The passwords, one per line, are in the
-# Secret `secret` (default: the name of the release's objects and `-users`) under `key` (default: the user's name)
+# -- Redis ACL users for your applications, such as `shop: {rules: "~shop:* +@all -@dangerous"}`. Put each user's passwords, one
+# per line, into the Secret FULLNAME-users, with the user's name as the key. To use another Secret or key, add `secret` or `key`
+# beside `rules`
 users: {}
 
 tls:
-  # -- Redis accepts only TLS, from clients, replicas and redis-hive
+  # -- Make Redis accept only TLS connections, from clients, replicas and sidecars
   enabled: false
-  # -- Existing Secret with certificate, key and CA, or a template; empty: the name of the release's objects and `-tls`
+  # -- Name of the Secret with the certificate, its private key and the CA certificate. It may be a template. If empty, the Secret
+  # is called FULLNAME-tls
   existingSecret: ""
   keys:
-    # -- Key of the Secret with the certificate
+    # -- Key in the TLS Secret that holds the certificate
     cert: tls.crt
-    # -- Key of the Secret with the private key
+    # -- Key in the TLS Secret that holds the private key
     key: tls.key
-    # -- Key of the Secret with the certificate of the CA
+    # -- Key in the TLS Secret that holds the CA certificate
     ca: ca.crt
-  # -- Name that the certificates of all servers contain; empty: the name of the release's objects
+  # -- Name that the sidecars expect in the certificate of every Redis server. If empty, they expect FULLNAME
   serverName: ""
-  # -- Client certificates: `required`, `optional` or `none`
+  # -- Whether Redis asks clients for a TLS certificate: `required`, `optional` or `none`
   clientCertificates: optional
   certManager:
     # -- Switch TLS on, with a certificate that cert-manager issues and renews
     enabled: false
-    # -- Your issuer, such as `{kind: ClusterIssuer, name: company}`; empty: a CA for this hive alone
+    # -- The cert-manager issuer that signs the certificate, such as `{kind: ClusterIssuer, name: company}`. If empty, the chart
+    # creates a CA for this release alone
     issuerRef: {}
-    # -- More DNS names or IP addresses for the certificate, such as a load balancer's
+    # -- Additional DNS names or IP addresses for the certificate, such as the name of a load balancer
     extraNames: []
-    # -- DNS domain of the cluster, for the full names of the Services
+    # -- DNS domain of your Kubernetes cluster, for the fully qualified Service names in the certificate
     clusterDomain: cluster.local
 
-# Every node can answer clients of Redis Sentinel.
+# For clients that expect Redis Sentinel: docs/connect/sentinel.md
 sentinel:
-  # -- Answer as Sentinels, behind the Service `-sentinel`
+  # -- Let the sidecars answer like Redis Sentinel, behind the Service FULLNAME-sentinel, for clients that expect Sentinel
   enabled: false
-  # -- Port of the nodes and of that Service
+  # -- Port on which the sidecars and their Service answer Sentinel clients
   port: 26379
-  # -- Name of the master that clients ask for
+  # -- The master name that Sentinel clients are configured with
   name: mymaster
-  # -- Addresses that clients receive: `proxy` for the endpoints of redis-hive, `master` for Redis itself
+  # -- Where Sentinel clients are sent: `proxy` sends them to a sidecar, and `master` directly to Redis. Writes that go directly
+  # to Redis are not protected by the durable or persistent mode
   announce: proxy
-  # -- Annotations of the Service `-sentinel`
+  # -- Annotations of the Service for Sentinel clients
   annotations: {}
 
-# Applications can run `redis-hive proxy` beside them.
+# For applications that run `redis-hive proxy` in their own pods: docs/connect/application-proxy.md
 applicationProxies:
-  # -- Admit `redis-hive proxy` to the ports 6379, 6380 and 6391
+  # -- Let application pods that run `redis-hive proxy` reach the ports 6379, 6380 and 6391 through the NetworkPolicy
   enabled: false
-  # -- Pods that run it, as `from` of a NetworkPolicy
+  # -- The application pods that run `redis-hive proxy`, written like `from` in a NetworkPolicy
   from:
     - podSelector:
         matchLabels:
           redis-hive-proxy: "true"
-  # -- Existing Secret with the client secrets, one per line, or a template. The first is used, all are accepted; empty: a proxy needs none
+  # -- Name of your Secret with the client secret, with which `redis-hive proxy` authenticates to the hive. It may be a template.
+  # If empty, the proxies need no secret
   secret: ""
-  # -- Key of that Secret
+  # -- Key in `applicationProxies.secret` that holds the client secret. During a rotation it holds one secret per line: the first
+  # is used, and all are accepted
   key: client-secret
 
-# docs/operate/backup.md
+# Backups on a volume or in object storage: docs/operate/backup.md
 backup:
-  # -- Write backups (RDB files) to `backup.volume`, from a replica
+  # -- Regularly save a replica's data as an RDB file on `backup.volume`
   enabled: false
-  # -- Interval between two backups
+  # -- Time between two backups on `backup.volume`
   every: 6h
-  # -- Number of backups that stay
+  # -- How many backups are kept on `backup.volume`. Older backups are deleted
   keep: 28
-  # -- Let an empty hive begin with the newest backup in `backup.volume`
+  # -- When the hive starts and no pod has data, load the newest backup from `backup.volume`
   restore: false
-  # -- Volume for the files, as in a pod, such as `persistentVolumeClaim: {claimName: backups}`
+  # -- The volume that holds the backups, written like a volume of a pod, such as `persistentVolumeClaim: {claimName: backups}`
   volume: {}
   # Backups in an S3 bucket. They need none of the values above: docs/operate/backup.md#to-object-storage
   objectStorage:
@@ -236,27 +267,28 @@ backup:
       limits:
         memory: 512Mi
 
+# The redis-hive sidecar, which is the container `hive` in each pod.
 hive:
   image:
-    # -- Registry of the redis-hive image, such as `registry.example.com:5000`
+    # -- Registry of the sidecar's image, such as `registry.example.com:5000`
     registry: ""
-    # -- Repository of the redis-hive image
+    # -- Repository of the sidecar's image
     repository: redis-hive
-    # -- Tag of the redis-hive image; empty: the chart's appVersion
+    # -- Tag of the sidecar's image. If empty, the chart's appVersion is used
     tag: ""
-    # -- Digest of the redis-hive image, `sha256:...`; it goes before the tag
+    # -- Digest of the sidecar's image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the sidecar's image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- Other flags of `redis-hive run`, without the leading dashes, such as `peer-timeout: 2s`
+  # -- Additional flags for the sidecar (`redis-hive run`), without the leading dashes, such as `peer-timeout: 2s`
   settings: {}
-  # -- More environment variables of redis-hive
+  # -- Additional environment variables for the sidecar. Instead of `HIVE_*` variables, use `hive.settings`
   extraEnv: []
-  # -- ConfigMaps and Secrets with further environment variables of redis-hive
+  # -- ConfigMaps and Secrets with additional environment variables for the sidecar, written like `envFrom` of a container
   extraEnvFrom: []
-  # -- More mounts of redis-hive
+  # -- Additional volume mounts for the sidecar. Define the volumes in `extraVolumes`
   extraVolumeMounts: []
-  # -- Requests and limits of redis-hive
+  # -- Requests and limits of the sidecar. Avoid a CPU limit, because a throttled sidecar can cause needless failovers
   resources:
     requests:
       cpu: 100m
@@ -268,27 +300,30 @@ hive:
 
 redis:
   image:
-    # -- Registry of the image of Redis or Valkey
+    # -- Registry of the Redis or Valkey image
     registry: docker.io
-    # -- Repository of the image of Redis or Valkey
+    # -- Repository of the Redis or Valkey image
     repository: library/redis
-    # -- Tag of the image of Redis or Valkey
+    # -- Tag of the Redis or Valkey image
     tag: 8.2-alpine
-    # -- Digest of the image of Redis or Valkey, `sha256:...`; it goes before the tag
+    # -- Digest of the Redis or Valkey image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the Redis or Valkey image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- Lines of redis.conf. They come before the boot fence and cannot undo it. `dir` and `logfile` have no effect
+  # -- Lines for redis.conf. They cannot override the settings that keep a starting Redis from acting as a master before the
+  # sidecar allows it. `dir` and `logfile` have no effect
   config: |
     maxmemory-policy noeviction
-  # -- `maxmemory` in percent of the container's memory limit, unless `redis.config` sets it; 0: no `maxmemory`.
-  # Copying the data to a new replica may need as much again. With many writes use 33
+  # -- Sets `maxmemory` to this percentage of the Redis container's memory limit, unless `redis.config` sets `maxmemory`. Do not
+  # raise it, because a full sync to a replica can double the memory that Redis uses. Use 33 if clients write a lot. With 0, the
+  # chart sets no `maxmemory`
   maxmemoryPercent: 50
-  # -- More environment variables of Redis
+  # -- Additional environment variables for the Redis container
   extraEnv: []
-  # -- More mounts of Redis
+  # -- Additional volume mounts for the Redis container. Define the volumes in `extraVolumes`
   extraVolumeMounts: []
-  # -- Requests and limits of Redis; without `persistence`, ephemeral storage is at least twice `maxmemory`
+  # -- Requests and limits of the Redis container. Without persistent volumes, `ephemeral-storage` must be at least twice
+  # `maxmemory`, because a replica stores a full sync in a file
   resources:
     requests:
       cpu: 100m
@@ -304,67 +339,72 @@ services:
   # -- IP families of all Services: `IPv4`, `IPv6` or both
   ipFamilies: []
   peers:
-    # -- Annotations of the headless Service
+    # -- Annotations of the headless Service through which the sidecars find each other
     annotations: {}
   write:
-    # -- Type of the Service for writes: `ClusterIP`, `NodePort` or `LoadBalancer`. From outside the cluster, the
-    # NetworkPolicy admits only `loadBalancerSourceRanges` and `networkPolicy.clients`
+    # -- Type of the write Service: `ClusterIP`, `NodePort` or `LoadBalancer`. The NetworkPolicy blocks clients outside Kubernetes
+    # unless you list them in `loadBalancerSourceRanges` or `networkPolicy.clients`
     type: ClusterIP
-    # -- Port of the Service for writes
+    # -- Port of the write Service
     port: 6379
-    # -- Node port of the Service for writes; null: Kubernetes chooses
+    # -- Node port of the write Service. With null, Kubernetes chooses the port
     nodePort: null
-    # -- Class of the load balancer
+    # -- Load balancer class of the write Service
     loadBalancerClass: ""
-    # -- CIDR ranges that may use the load balancer. The NetworkPolicy admits them too
+    # -- CIDR ranges that may connect to the load balancer of the write Service. The NetworkPolicy allows them too
     loadBalancerSourceRanges: []
-    # -- `Local` keeps the addresses of clients, `Cluster` uses all machines; empty: the default of Kubernetes
+    # -- External traffic policy of the write Service: `Local` preserves the clients' IP addresses, and `Cluster` routes through
+    # any Kubernetes node. If empty, the default of Kubernetes is used
     externalTrafficPolicy: ""
-    # -- Annotations of the Service for writes
+    # -- Annotations of the write Service
     annotations: {}
   read:
-    # -- Create a Service for reads
+    # -- Create the read Service, FULLNAME-read, which spreads connections over the ready pods
     enabled: true
-    # -- Send reads through redis-hive: to the local Redis while its copy is in sync, else to the master
+    # -- Let the read Service lead to the sidecars instead of directly to Redis. A sidecar sends reads to its own Redis while that
+    # Redis is in sync, and otherwise to the master
     throughHive: false
-    # -- `PreferClose` sends readers to a pod in their own zone, if one is ready there. It needs Kubernetes 1.31
+    # -- With `PreferClose`, the read Service sends a client to a pod in the client's zone, if one is ready. It needs Kubernetes
+    # 1.31 or newer
     trafficDistribution: ""
-    # -- Type of the Service for reads
+    # -- Type of the read Service: `ClusterIP`, `NodePort` or `LoadBalancer`. The NetworkPolicy blocks clients outside Kubernetes
+    # unless you list them in `loadBalancerSourceRanges` or `networkPolicy.clients`
     type: ClusterIP
-    # -- Port of the Service for reads
+    # -- Port of the read Service
     port: 6379
-    # -- Node port of the Service for reads; null: Kubernetes chooses
+    # -- Node port of the read Service. With null, Kubernetes chooses the port
     nodePort: null
-    # -- Class of the load balancer
+    # -- Load balancer class of the read Service
     loadBalancerClass: ""
-    # -- CIDR ranges that may use the load balancer. The NetworkPolicy admits them too
+    # -- CIDR ranges that may connect to the load balancer of the read Service. The NetworkPolicy allows them too
     loadBalancerSourceRanges: []
-    # -- `Local` or `Cluster`; empty: the default of Kubernetes
+    # -- External traffic policy of the read Service: `Local` preserves the clients' IP addresses, and `Cluster` routes through
+    # any Kubernetes node. If empty, the default of Kubernetes is used
     externalTrafficPolicy: ""
-    # -- Annotations of the Service for reads
+    # -- Annotations of the read Service
     annotations: {}
 
 networkPolicy:
-  # -- Restrict access to the ports by a NetworkPolicy
+  # -- Create a NetworkPolicy that restricts who can connect to the pods
   enabled: true
-  # -- Clients that may read and write, as peers of a NetworkPolicy rule
+  # -- Who may connect to Redis, written like `from` in a NetworkPolicy. By default, all pods in the release's namespace may
   clients:
     - podSelector: {}
-  # -- Clients that may read metrics and state, as peers of a NetworkPolicy rule
+  # -- Who may read the metrics and the status over HTTP, written like `from` in a NetworkPolicy
   metrics:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
-  # -- More rules for incoming traffic
+  # -- Additional ingress rules for the NetworkPolicy
   extraIngress: []
-  # -- More rules for outgoing traffic
+  # -- Additional egress rules for the NetworkPolicy
   extraEgress: []
 
 podDisruptionBudget:
-  # -- Let drains evict only one pod at a time
+  # -- Create a PodDisruptionBudget, so that draining Kubernetes nodes evicts only one pod at a time
   enabled: true
 
-# -- Secrets for pulling images, each `{name: ...}`; a name may be a template
+# -- Secrets for pulling the images, each written as `{name: ...}`. A name may be a template
 imagePullSecrets: []
 # -- Priority class of the pods
 priorityClassName: ""
@@ -378,34 +418,34 @@ nodeSelector: {}
 tolerations: []
 # -- Affinity of the pods
 affinity: {}
-# -- Topology spread of the pods; null: over machines and zones where possible
+# -- Topology spread constraints of the pods. With null, the pods are spread over Kubernetes nodes and zones where possible
 topologySpreadConstraints: null
-# -- More labels of the pods
+# -- Additional labels for the pods
 podLabels: {}
-# -- More annotations of the pods
+# -- Additional annotations for the pods
 podAnnotations: {}
-# -- Host aliases of the pods
+# -- Additional entries for `/etc/hosts` in the pods
 hostAliases: []
 # -- DNS settings of the pods
 dnsConfig: {}
 
 security:
-  # -- User of all containers; 0 or null: chosen by the platform
+  # -- User ID of all containers. 0 or null does not mean root: it lets the platform choose the ID, as OpenShift requires
   runAsUser: 65532
-  # -- Group of all containers; 0 or null: chosen by the platform
+  # -- Group ID of all containers. 0 or null lets the platform choose the ID, as OpenShift requires
   runAsGroup: 65532
-  # -- Group of mounted files; 0 or null: chosen by the platform
+  # -- ID of the group that owns the mounted volumes and Secrets. 0 or null lets the platform choose the ID, as OpenShift requires
   fsGroup: 65532
 
-# -- More volumes of the pods
+# -- Additional volumes for the Redis pods
 extraVolumes: []
-# -- More containers of the pods
+# -- Additional containers for the Redis pods
 extraContainers: []
-# -- More init containers of the pods; they run before Redis starts
+# -- Additional init containers for the Redis pods. They run before Redis starts
 extraInitContainers: []
 
 exporter:
-  # -- A redis_exporter in each pod
+  # -- Run redis_exporter beside each Redis, to give Prometheus the metrics of Redis itself
   enabled: false
   image:
     # -- Registry of the exporter's image
@@ -414,14 +454,15 @@ exporter:
     repository: oliver006/redis_exporter
     # -- Tag of the exporter's image
     tag: v1.74.0
-    # -- Digest of the exporter's image, `sha256:...`; it goes before the tag
+    # -- Digest of the exporter's image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
-    # -- When the image is pulled: `Always`, `IfNotPresent` or `Never`
+    # -- When the exporter's image is pulled: `Always`, `IfNotPresent` or `Never`
     pullPolicy: IfNotPresent
-  # -- Key of the Secret with the exporter's passwords: `{"redis://127.0.0.1:6379": "PASSWORD"}`, with `rediss` for
-  # TLS. Empty: each pod makes a user for its exporter; with an `aclfile` or a login in `extraEnv`, `exporter-passwords.json`
+  # -- Usually empty, because each pod creates a Redis user for its exporter. To provide the password yourself, name a key in the
+  # Secret that holds `{"redis://127.0.0.1:6379": "PASSWORD"}` (`rediss` with TLS). With an `aclfile` in `redis.config` or a login
+  # in `exporter.extraEnv`, no user is created, and the key defaults to `exporter-passwords.json`
   passwordsKey: ""
-  # -- More environment variables of the exporter
+  # -- Additional environment variables for the exporter
   extraEnv: []
   # -- Requests and limits of the exporter
   resources:
@@ -434,40 +475,41 @@ exporter:
       ephemeral-storage: 64Mi
 
 monitoring:
-  # -- Add the annotations `prometheus.io/scrape`, `port` and `path` to the pods. Not together with a PodMonitor
+  # -- Add the annotations `prometheus.io/scrape`, `prometheus.io/port` and `prometheus.io/path` to the pods, for a Prometheus
+  # without the operator. It cannot be combined with `monitoring.podMonitor.enabled`
   scrapeAnnotations: false
   podMonitor:
-    # -- A PodMonitor for the Prometheus operator, whose CRDs must be there
+    # -- Create a PodMonitor, so that Prometheus scrapes the pods. It needs the CRDs of the Prometheus operator
     enabled: false
-    # -- Scrape interval
+    # -- How often Prometheus scrapes the pods
     interval: 15s
-    # -- More labels of the PodMonitor, such as the label that your Prometheus selects on
+    # -- Additional labels for the PodMonitor, such as the label by which your Prometheus selects PodMonitors
     labels: {}
   rules:
-    # -- A PrometheusRule with the alerts. They cover all hives, so enable them in one release
+    # -- Create a PrometheusRule with the alerts. They cover all hives that Prometheus scrapes, so enable this in only one release
     enabled: false
-    # -- More labels of the PrometheusRule, such as the label that your Prometheus selects on
+    # -- Additional labels for the PrometheusRule, such as the label by which your Prometheus selects rules
     labels: {}
-    # -- Address of the runbook, up to the `#`; empty: the page in the repository
+    # -- URL of the runbook page to which the alerts link, without a `#` part. If empty, they link to the page in the repository
     runbook: ""
   dashboard:
-    # -- A ConfigMap with the dashboard, for the sidecar of Grafana. It covers all hives, so enable it in one release
+    # -- Create a ConfigMap with the Grafana dashboard. It shows all hives, so enable this in only one release
     enabled: false
-    # -- Labels that the sidecar selects on
+    # -- Labels by which Grafana's dashboard sidecar finds the ConfigMap with the dashboard
     labels:
       grafana_dashboard: "1"
-    # -- Annotations of the ConfigMap, such as its folder in Grafana
+    # -- Annotations of the ConfigMap with the dashboard, for example to choose its folder in Grafana
     annotations: {}
 
 upgradeCheck:
-  # -- Refuse `helm upgrade` while a member of the `quorum` is missing or not in sync, by a pod with `test.resources`.
-  # `--no-hooks` overrides it
+  # -- Refuse `helm upgrade` while a voting pod is down or not in sync, because the rollout would stop a second pod. A hook pod
+  # makes the check, and `--no-hooks` skips it
   enabled: false
 
 test:
-  # -- `helm test` writes and reads a key through the Services, in a pod with the image of Redis
+  # -- Let `helm test` write and read a key through the Services, from a pod with the Redis image
   enabled: true
-  # -- Requests and limits of that pod
+  # -- Requests and limits of the `helm test` pod, and of the hook pods that check an upgrade or a rollback
   resources:
     requests:
       cpu: 10m
