@@ -21,6 +21,7 @@ enum Cluster {
 /// for all values below it.
 #[rustfmt::skip]
 const MISSING_VALUES: &[(&str, &str)] = &[
+    ("mode", "a cluster has no durable mode, and `persistence.enabled` gives it volumes"),
     ("kind", "a shard is always a StatefulSet"),
     ("replicas", "`shards` and `nodesPerShard` give the number of pods"),
     ("quorum", "the masters vote, by the rules of Cluster"),
@@ -51,16 +52,20 @@ const OWN_CHECKS: Cluster = Has("redis-hive-cluster.checks");
 /// Each template that refuses values, with an entry for each of its refusals, in their order. The
 /// checks in `_findings.tpl` need no entry, because both charts include all of them.
 const CHECKS: &[(&str, &[Cluster])] = &[
+    ("applyMode", &[NO_VALUE; 2]),
     ("bytes", &[Has("redis-hive.checks.memory")]),
     ("checks", &[Has("redis-hive.findings")]),
     ("checks.backup", &[OWN_CHECKS, Lacks("Kubernetes checks the schedule of the CronJob")]),
     ("checks.certificate", &[Has("redis-hive.checks.certificate"); 3]),
+    ("checks.claimOwner", &[Has("redis-hive.checks.claimOwner")]),
     ("checks.copies", &[NO_VALUE; 3]),
+    ("checks.durableMode", &[NO_VALUE; 6]),
     ("checks.env", &[Has("redis-hive-cluster.findings")]),
     ("checks.kind", &[ONLY_STATEFUL_SETS]),
     ("checks.members", &[NO_QUORUM; 2]),
     ("checks.memory", &[Has("redis-hive.checks.memory"); 2]),
     ("checks.monitoring", &[Has("redis-hive.checks.monitoring")]),
+    ("checks.objectStorage", &[Has("redis-hive.checks.objectStorage"); 6]),
     (
         "checks.persistence",
         &[
@@ -72,6 +77,7 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ),
     ("checks.quorum", &[NO_QUORUM, NO_QUORUM, NO_QUORUM, NO_VALUE]),
     ("checks.redis", &[OWN_CHECKS, Lacks("the start script sets the port after the user's lines")]),
+    ("checks.secretIsUnused", &[Has("redis-hive.checks.secretIsUnused")]),
     ("checks.secrets", &[NO_VALUE, OWN_CHECKS, NO_VALUE]),
     ("checks.sentinel", &[NO_VALUE]),
     ("checks.service", &[Has("redis-hive.checks.service")]),
@@ -80,6 +86,7 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ("defaults", &[Has("redis-hive.defaults")]),
     ("expandName", &[Has("redis-hive.expandName")]),
     ("fullname", &[Has("redis-hive.fullname")]),
+    ("generatesSecret", &[Has("redis-hive.generatesSecret"); 5]),
     ("givenMaxmemory", &[Has("redis-hive.maxmemory")]),
     ("inherit", &[Has("redis-hive.inherit"); 3]),
 ];

@@ -16,6 +16,11 @@
 {{- include "redis-hive.checks.monitoring" . -}}
 {{- include "redis-hive-cluster.checks.hostnames" . -}}
 {{- include "redis-hive-cluster.checks.claim" . -}}
+{{- if .Values.persistence.enabled -}}
+{{- $sets := list -}}
+{{- range include "redis-hive-cluster.shardCount" . | int | until }}{{ $sets = append $sets (printf "%s-%d" (include "redis-hive.fullname" $) .) }}{{ end -}}
+{{- include "redis-hive.checks.claimOwner" (dict "root" . "sets" $sets "replicas" .Values.nodesPerShard) -}}
+{{- end -}}
 {{- include "redis-hive-cluster.checks.oldClaims" . -}}
 {{- with include "redis-hive-cluster.findings" . -}}
 {{- if include "redis-hive-cluster.isNew" $ }}{{ trim . | fail }}{{ end -}}
@@ -26,7 +31,7 @@
 returns no list at all. */}}
 {{- define "redis-hive-cluster.isNew" -}}
 {{- if .Release.IsInstall -}}
-{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+{{- if include "redis-hive.seesKubernetes" . -}}
 {{- if not (include "redis-hive-cluster.runningShard" . | fromJson) }}true{{ end -}}
 {{- end -}}
 {{- end -}}
@@ -52,7 +57,7 @@ removed the StatefulSets, a pod shows whether the cluster has volumes. */}}
 {{- $old := include "redis-hive.describeClaim" $claim -}}
 {{- $new := include "redis-hive-cluster.claim" . | fromYaml | include "redis-hive.describeClaim" -}}
 {{- if ne $old $new -}}
-{{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes-kubernetes.md#make-the-volumes-of-a-cluster-larger" $old $new) -}}
+{{- fail (printf "persistence: the cluster has %s, and Kubernetes cannot change that to %s in an upgrade. Run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes.md#make-the-volumes-of-a-cluster-larger" $old $new) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

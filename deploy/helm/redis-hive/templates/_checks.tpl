@@ -26,7 +26,9 @@
 {{- $other := ternary "StatefulSet" "Deployment" (eq $kind "Deployment") -}}
 {{- $old := lookup "apps/v1" $other .Release.Namespace $name -}}
 {{- if and $old (gt (dig "spec" "replicas" 1 $old | int) 0) (not (lookup "apps/v1" $kind .Release.Namespace $name)) -}}
-{{- fail (printf "kind: this release has a %s, and Helm would stop all its pods at once, with the data. Leave kind out to keep it, or move the pods one at a time: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $other) -}}
+{{- $advice := "Leave kind out to keep it, or" -}}
+{{- if has .Values.mode (list "durable" "persistent") }}{{ $advice = printf "The %s mode needs a StatefulSet, so first" .Values.mode }}{{ end -}}
+{{- fail (printf "kind: this release has a %s, and Helm would stop all its pods at once, with the data. %s move the pods one at a time: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $other $advice) -}}
 {{- end -}}
 {{- end -}}
 
@@ -78,7 +80,7 @@
 {{- fail "auth.redisPassword and auth.hiveSecret are not used: auth.enabled is false" -}}
 {{- end -}}
 {{- if eq (len $given) 1 -}}
-{{- fail "auth.redisPassword and auth.hiveSecret: give both, or none and a Secret that exists. The chart invents no secrets: they would change with each upgrade" -}}
+{{- fail "auth.redisPassword and auth.hiveSecret: give both, or none and a Secret that exists. For random ones, give none and set auth.generate=true" -}}
 {{- end -}}
 {{- if and .Values.auth.username (not .Values.auth.enabled) -}}
 {{- fail "auth.username: a user needs a password, and auth.enabled is false" -}}
@@ -114,7 +116,7 @@
 {{- define "redis-hive.checks.backup" -}}
 {{- with .Values.backup -}}
 {{- if and (or .enabled .restore) (not .volume) -}}
-{{- fail "backup.volume: give a volume for the files, such as `persistentVolumeClaim: {claimName: backups}`. Without one, see docs/operate/backup.md#back-up-to-object-storage" -}}
+{{- fail "backup.volume: give a volume for the files, such as `persistentVolumeClaim: {claimName: backups}`. Without one, see docs/operate/backup.md#to-object-storage" -}}
 {{- end -}}
 {{- $span := include "redis-hive.ms" .every | int64 -}}
 {{- if or (lt $span 10000) (gt $span 2678400000) -}}

@@ -23,18 +23,26 @@ has dropped the default below it. Every template begins with this. */}}
 {{- end -}}
 {{- if .Values.tls.certManager.enabled }}{{ $_ := set .Values.tls "enabled" true }}{{ end -}}
 {{- include "redis-hive.inherit" (dict "root" . "defaults" $defaults) -}}
+{{- if .Values.mode }}{{ include "redis-hive.applyMode" . }}{{ end -}}
+{{- end -}}
+
+{{/* Not empty if `lookup` works. Under Argo CD and `helm template` it returns nothing at all, not even an empty list. */}}
+{{- define "redis-hive.seesKubernetes" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end -}}
 {{- end -}}
 
 {{/* Applies `global` and expands the names of Secrets, so that other templates read plain values. A second call changes
 nothing. Takes a dict: root, defaults. */}}
 {{- define "redis-hive.inherit" -}}
 {{- $values := .root.Values -}}
-{{- range $part := list "hive" "redis" "exporter" -}}
-{{- $image := index $values $part "image" -}}
+{{- range $part := list "hive" "redis" "exporter" "backup.objectStorage" -}}
+{{- $given := $values }}{{ $default := $.defaults -}}
+{{- range splitList "." $part }}{{ $given = index $given . }}{{ $default = index $default . }}{{ end -}}
+{{- $image := $given.image -}}
 {{- /* A registry that was chosen for one image is the only one known to have it. Behind a chosen one, the name of another
 is a folder, as mirrors have them. */ -}}
 {{- $registry := trimSuffix "/" $image.registry -}}
-{{- $isDefault := eq $registry (index $.defaults $part "image" "registry") -}}
+{{- $isDefault := eq $registry $default.image.registry -}}
 {{- if regexMatch `^([^/]+[.:][^/]+|localhost)/` $image.repository -}}
 {{- if or $isDefault (hasPrefix (printf "%s/" $registry) $image.repository) }}{{ $registry = "" }}{{ end -}}
 {{- else if and $isDefault $values.global.imageRegistry -}}

@@ -16,6 +16,9 @@ pods at once. */}}
 StatefulSet
 {{- else if lookup "apps/v1" "Deployment" .Release.Namespace $name -}}
 Deployment
+{{- else if and .Release.IsUpgrade (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) -}}
+{{- /* change-volumes removes the StatefulSet for its upgrade, and leaves the pods. */ -}}
+StatefulSet
 {{- else -}}
 {{- ternary "StatefulSet" "Deployment" (eq (include "redis-hive.counted" .) "true") -}}
 {{- end -}}

@@ -1,8 +1,12 @@
 {{/* The Secrets for which the pods wait, and how to create them. */}}
 {{- define "redis-hive.notes.secrets" -}}
 {{- $name := include "redis-hive.fullname" . -}}
-{{ if and .Values.auth.enabled (not .Values.auth.redisPassword) }}
-The pods start once the Secret {{ include "redis-hive.secretName" . }} exists. If it does not yet:
+{{ if .Values.auth.generate }}
+The password is in the Secret {{ $name }}, which no upgrade, rollback or uninstall changes. To print the password:
+
+  kubectl get secret {{ $name }} --namespace {{ .Release.Namespace }} --output 'jsonpath={.data.{{ replace "." "\\." .Values.auth.keys.redisPassword }}}' | base64 --decode | head -n 1
+{{ else if and .Values.auth.enabled (not .Values.auth.redisPassword) }}
+The pods start once the Secret {{ include "redis-hive.secretName" . }} exists. If you have not created it yet, run:
 
   umask 077
   printf %s "$(openssl rand -hex 32)" >redis-password

@@ -68,12 +68,38 @@ new ones. So they only get a warning. */}}
 {{- if include "redis-hive.volumeIsTooSmall" . -}}
 {{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}
 {{- end -}}
+{{- include "redis-hive.checks.claimOwner" (dict "root" . "sets" (list (include "redis-hive.fullname" .)) "replicas" .Values.replicas) -}}
 {{- end -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .) -}}
 {{- $old := dig "spec" "volumeClaimTemplates" list . | first | default dict | dig "spec" dict | include "redis-hive.describeClaim" -}}
 {{- $new := include "redis-hive.describeClaim" $claim -}}
 {{- if ne $old $new -}}
-{{- fail (printf "persistence: the hive has %s, and Kubernetes cannot change that to %s in an upgrade. Run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes-kubernetes.md" $old $new) -}}
+{{- fail (printf "persistence: the hive has %s, and Kubernetes cannot change that to %s in an upgrade. If you did not mean to change the volumes, repeat the `mode` and `persistence` that `helm get values` shows. Otherwise run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes.md" $old $new) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Names are cut to 44 characters, so two releases can get the same claims. Kubernetes labels a claim with the selector of
+the StatefulSet that created it. Claims that the release uses already are left alone, so that it can still be upgraded.
+Takes a dict: root, sets (the names of the StatefulSets), replicas. */}}
+{{- define "redis-hive.checks.claimOwner" -}}
+{{- $release := .root.Release -}}
+{{- $new := list -}}
+{{- range $set := .sets -}}
+{{- $running := lookup "apps/v1" "StatefulSet" $release.Namespace $set | dig "spec" dict -}}
+{{- $used := empty $running.volumeClaimTemplates | ternary 0 (int $running.replicas) -}}
+{{- range untilStep $used (int $.replicas) 1 }}{{ $new = append $new (printf "data-%s-%d" $set .) }}{{ end -}}
+{{- end -}}
+{{- $foreign := list }}{{ $owners := list -}}
+{{- if $new -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" $release.Namespace "").items -}}
+{{- $owner := dig "metadata" "labels" "app.kubernetes.io/instance" $release.Name . -}}
+{{- if and (has .metadata.name $new) (ne $owner $release.Name) -}}
+{{- $foreign = append $foreign .metadata.name }}{{ $owners = append $owners $owner -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- with join " " $foreign -}}
+{{- fail (printf "persistence: the PersistentVolumeClaims %s belong to the release %s, and this release would take over their data, because its objects have the same names. Install a new release under another name or fullnameOverride, of at most 44 characters. Only if this release should continue with that data, run: kubectl label pvc --namespace %s --overwrite %s app.kubernetes.io/instance=%s" . (uniq $owners | join ", ") $release.Namespace . $release.Name) -}}
 {{- end -}}
 {{- end -}}

@@ -4,6 +4,7 @@ mod certificate;
 mod conformance;
 mod images;
 mod kustomize_parity;
+mod mode;
 mod rendering;
 mod subchart;
 mod upgrade;

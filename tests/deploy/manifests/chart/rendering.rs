@@ -420,7 +420,9 @@ const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     ("{services: {write: {type: NodePort}}, networkPolicy: {enabled: false}}", &[], &["NodePort"]),
     ("security: {fsGroup: null}", &["WARNING: security.fsGroup is null"], &[]),
     ("quorum: 2", &["StatefulSet", "statefulset/redis-hive"], &["WARNING"]),
-    ("{quorum: 2, kind: Deployment}", &["WARNING: nodes vote", "deployment/redis-hive"], &[]),
+    ("{quorum: 2, kind: Deployment}", &["runs as a Deployment", "deployment/redis-hive"], &[]),
+    ("{mode: durable, kind: StatefulSet}", &["durable mode"], &["WARNING"]),
+    ("{mode: durable, kind: StatefulSet, replicas: 2}", &["WARNING: every replica must"], &[]),
     ("replicas: 1", &["WARNING: there is one replica"], &[]),
     (
         "{replicas: 1, persistence: {enabled: true, retention: {whenScaled: Delete}}}",

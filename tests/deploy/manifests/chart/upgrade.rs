@@ -44,6 +44,9 @@ fn an_upgrade_keeps_the_existing_kind() {
             ("statefulsets", "quorum: 1", "StatefulSet"),
             ("statefulsets", "kind: StatefulSet", "StatefulSet"),
             ("statefulsets", "kind: Deployment", "refused"),
+            ("nothing", "mode: persistent", "StatefulSet"),
+            ("deployments", "mode: durable", "refused"),
+            ("statefulsets", "mode: available", "StatefulSet"),
         ] {
             let found = rendered_workload_kind(&helm, existing_kind, values);
             assert_eq!(found, expected, "{}: {values} beside {existing_kind}", helm.display());
@@ -108,6 +111,7 @@ fn the_refusals_lead_through_a_change_of_members_one_step_at_a_time() {
         (&four, &three, &["4: 0,1,2", "3: 0,1,2"]),
         (&three, &five, &["5: 0,1,2,3", "5: 0,1,2,3,4"]),
         (&five, &three, &["5: 0,1,2,3", "5: 0,1,2", "3: 0,1,2"]),
+        (&five, "mode: durable", &["5: 0,1,2,3", "5: 0,1,2", "3: 0,1,2"]),
         (witness, &three, &["3: 0,1,witness-0:witness,2", "3: 0,1,2", "3: 0,1,2"]),
         (&three, "{replicas: 1}", &["3: ", "1: "]),
     ] {

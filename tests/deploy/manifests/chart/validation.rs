@@ -96,7 +96,7 @@ const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
     ("hive: {settings: {sync-reads: on}}", &["hive.settings.sync-reads", "syncReplicas"]),
     ("{replicas: 3, quorum: 2, syncReplicas: 3}", &["syncReplicas: 3", "3 replicas"]),
     ("{replicas: 2, minReplicasToWrite: 2}", &["minReplicasToWrite: 2", "2 replicas"]),
-    ("auth: {redisPassword: p}", &["give both", "invents no secrets"]),
+    ("auth: {redisPassword: p}", &["give both", "auth.generate=true"]),
     ("auth: {enabled: false, hiveSecret: 0123456789abcdef}", &["auth.enabled is false"]),
     (
         "auth: {existingSecret: e, redisPassword: p, hiveSecret: 0123456789abcdef}",

@@ -59,7 +59,7 @@ fn senders_to(objects: &[Value], port: u16) -> Vec<&Value> {
 
 /// Before its error, Helm lists the symbolic links of the chart.
 #[track_caller]
-fn assert_refused(result: Result<String, String>, expected: &str) {
+pub(super) fn assert_refused(result: Result<String, String>, expected: &str) {
     let Err(output) = result else { panic!("the chart renders, instead of: {expected}") };
     let (_, error) = output.split_once("Error:").expect("an error");
     assert!(error.contains(expected), "no '{expected}' in {error}");

@@ -227,6 +227,7 @@ fn has_pod_ip(environment: &Value) -> bool {
 fn has_pod_and_machine_names(environment: &Value) -> bool {
     has_field_ref(environment, "HIVE_POD_NAME", "metadata.name")
         && has_field_ref(environment, "HIVE_MACHINE_NAME", "spec.nodeName")
+        && has_field_ref(environment, "HIVE_NAMESPACE", "metadata.namespace")
 }
 
 fn has_field_ref(environment: &Value, name: &str, path: &str) -> bool {
