@@ -1,5 +1,5 @@
 # Makes a release of each tag that passes `tests/run all`: the files on its page, and the image and the chart among the
-# packages of the repository.
+# packages of the repository. All of them get provenance attestations.
 # If the variable IMAGE of the repository names a place such as registry.example.com/team/redis-hive, the image goes there
 # too. The secrets IMAGE_USER and IMAGE_PASSWORD log in.
 # The manual of the release goes to the branch gh-pages, from which GitHub Pages can serve it.
@@ -19,17 +19,29 @@ jobs:
     permissions:
       contents: write
       packages: write
+      # To sign and store the attestations.
+      id-token: write
+      attestations: write
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
       - name: Make the files
         run: deploy/release/run "$GITHUB_REF_NAME"
+      # This comes first, so that a repository that cannot have attestations publishes nothing.
+      - name: Attest the files
+        uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
+        with:
+          subject-path: target/release-files/*
       - name: Push the image and the chart
         env:
           REGISTRY_USER: ${{ github.actor }}
           REGISTRY_PASSWORD: ${{ github.token }}
-        run: deploy/release/publish target/release-files
+        run: deploy/release/publish target/release-files target/release-digests
+      - name: Attest the image and the charts
+        uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
+        with:
+          subject-checksums: target/release-digests
       - name: Push the image to a second registry
         if: vars.IMAGE != ''
         env:
