@@ -241,6 +241,7 @@ def modes() -> None:
             run(*upgrade, f"--set=mode=available,quorum={quorum}", *WAIT)
             expect_mode(confirming=0, volumes=0)
         expect(workload().startswith("statefulset"), "the kind has changed")
+    run_documented(INSTALL_PAGE, "Uninstall")
 
 
 SCENARIOS = {"installation": installation, "installation-modes": modes}
