@@ -89,29 +89,18 @@ fn the_table_of_contents_lists_every_page() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// Released programs, charts, dashboards and pages name these places. The anchors of the alerts are
-/// checked with the alerts.
+/// Released programs, charts, scripts, alerts and READMEs name the places in `released_links.txt`.
+/// If such a text moves, its old page and heading must stay, with a link to the new place.
 #[test]
 fn places_that_released_versions_name_still_exist() {
     let root = Document { path: "README.md".into(), text: String::new() };
-    for target in [
-        "docs/backup.md#to-object-storage",
-        "docs/json.md",
-        "docs/metrics.md",
-        "docs/migrate.md",
-        "docs/operate/cluster.md#back-up-and-restore",
-        "docs/operate/cluster.md#move-from-a-hive",
-        "docs/operate/cluster.md#what-can-be-lost",
-        "docs/operate/sharding.md#move-to-redis-cluster",
-        "docs/operate/sharding.md#several-hives-behind-twemproxy",
-        "docs/operations.md",
-        "docs/runbook.md",
-        "docs/security.md",
-        "docs/upgrade.md#a-machine-that-died",
-        "docs/upgrade.md#from-a-deployment-to-a-statefulset",
-    ] {
-        assert_eq!(link_error(&root, target), None, "{target}");
-    }
+    let targets: Vec<&str> = include_str!("released_links.txt").lines().collect();
+    assert!(targets.len() > 100, "only {} places were found", targets.len());
+    let errors: Vec<String> = targets
+        .into_iter()
+        .filter_map(|target| link_error(&root, target).map(|error| format!("{target}: {error}")))
+        .collect();
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]
