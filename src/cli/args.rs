@@ -89,46 +89,46 @@ fn shorten_help(arg: clap::Arg) -> clap::Arg {
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Run the sidecar
+    /// Run the sidecar beside a Redis server
     #[command(after_help = RUN_HELP, mut_args(shorten_help))]
     Run(Box<Flags>),
-    /// Check the configuration for `run`, and suggest fixes; takes the same flags
+    /// Check the sidecar's configuration and suggest fixes (takes the same flags as `run`)
     #[command(after_help = CHECK_HELP, mut_args(shorten_help))]
     Check(Box<CheckArgs>),
-    /// Run a proxy beside an application, which forwards its clients to the current master
+    /// Run a proxy beside an application, to forward its connections to the current master
     #[command(after_help = PROXY_HELP)]
     Proxy(Box<BesideFlags>),
-    /// Run the sidecar of a node of Redis Cluster, for more data than one master holds
+    /// Run the sidecar beside a Redis Cluster server, for more data than one master can hold
     #[command(after_help = cluster::HELP, mut_args(cluster::adapt_help))]
     Cluster(Box<ClusterArgs>),
-    /// Show whether writes work, the problems, and the state of all nodes
+    /// Show whether writes work, what is wrong, and how to fix it
     #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
-    /// List the clients of all nodes, with their users, libraries and states
+    /// List the client connections of all sidecars, with their users, libraries and states
     #[command(after_help = CLIENTS_HELP)]
     Clients(ClientsArgs),
-    /// Explain the last change of the master, or the change that began an epoch
+    /// Explain when and why the master changed
     #[command(after_help = EXPLAIN_HELP)]
     Explain(ExplainArgs),
-    /// Move the master to another node without losing a write
+    /// Make another Redis the master, without losing a write
     #[command(after_help = SWITCHOVER_HELP)]
     Switchover(SwitchoverArgs),
-    /// Stop all failovers and switchovers for a while, for maintenance
+    /// Suspend all failovers and switchovers, for maintenance
     #[command(after_help = PAUSE_HELP)]
     Pause(PauseArgs),
     /// Allow failovers again after `pause`
     #[command(after_help = RESUME_HELP)]
     Resume(ResumeArgs),
-    /// Start a hive that waits for volumes without some members, and lose what only they have
+    /// After an outage, stop waiting for missing volumes, and lose the writes that only they have
     #[command(after_help = START_WITHOUT_HELP)]
     StartWithout(StartWithoutArgs),
-    /// Write a new copy of the data to a local file (RDB)
+    /// Take a backup now, and save it as a local RDB file
     #[command(after_help = BACKUP_HELP)]
     Backup(BackupArgs),
-    /// Replace the data of a running hive by a file (RDB)
+    /// Replace all data of a running hive with the contents of an RDB file
     #[command(after_help = RESTORE_HELP)]
     Restore(RestoreArgs),
-    /// Take over the data of another server while it works: copy, follow, and cut over
+    /// Migrate the data of another Redis into the hive, while that Redis keeps serving clients
     #[command(after_help = IMPORT_HELP)]
     Import(ImportArgs),
     /// Run a whole hive on this machine, to try it out
@@ -167,7 +167,7 @@ pub struct CheckArgs {
     /// The flags of `run`.
     #[command(flatten)]
     pub flags: Flags,
-    /// Print the findings as JSON: docs/reference/json.md
+    /// Print the findings as JSON (see docs/reference/json.md)
     #[arg(long)]
     pub json: bool,
 }
@@ -175,7 +175,7 @@ pub struct CheckArgs {
 /// Arguments of `completions`.
 #[derive(Args, Clone, Debug)]
 pub struct CompletionsArgs {
-    /// The shell
+    /// The shell for which to print the script
     #[arg(value_enum)]
     pub shell: clap_complete::Shell,
 }
@@ -183,7 +183,7 @@ pub struct CompletionsArgs {
 /// Arguments of `man`.
 #[derive(Args, Clone, Debug)]
 pub struct ManArgs {
-    /// The command [default: the program]
+    /// The command whose manual page to print [default: the page of redis-hive itself]
     #[arg(value_name = "COMMAND")]
     pub command: Option<String>,
 }
@@ -191,20 +191,23 @@ pub struct ManArgs {
 /// Arguments of `status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusArgs {
-    /// Address, name or pod of the node to ask
+    /// The sidecar to ask: its address, its name, or the name of its pod
     #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
     pub http: String,
-    /// Print the answer as JSON: docs/reference/json.md
+    /// Print the status as JSON (see docs/reference/json.md)
     #[arg(long)]
     pub json: bool,
-    /// Show all nodes, and the details of the node that answers, also if the hive is healthy
+    /// List every sidecar even if the hive is healthy, and add details about the sidecar that
+    /// answers
     #[arg(long)]
     pub all: bool,
-    /// Repeat every second until interrupted. If the node dies, another one is asked
+    /// Refresh the status every second until interrupted. If the sidecar stops answering, another
+    /// one is asked
     #[arg(long)]
     pub watch: bool,
-    /// Only check that each member may stop. Asks every address of --http. Succeeds if no node
-    /// answers, and only warns if waiting would not help
+    /// Only check that a rollout may stop each pod in turn, and fail if it may not. Asks every
+    /// address that --http resolves to. So that a rollout can repair a broken hive, the check
+    /// succeeds if no sidecar answers, and only warns about problems that waiting would not fix
     #[arg(long, conflicts_with_all = ["json", "all", "watch"])]
     pub before_rollout: bool,
 }
@@ -215,10 +218,11 @@ pub struct ClientsArgs {
     /// The node that receives the request.
     #[command(flatten)]
     pub hive: AskArgs,
-    /// Print the clients of this node only, as JSON: docs/reference/json.md
+    /// Print JSON, with only the clients of the sidecar that is asked (see docs/reference/json.md)
     #[arg(long)]
     pub json: bool,
-    /// Maximum number of clients to list for each node, up to 10000: the first ones by address
+    /// Maximum number of clients to list for each sidecar, in the order of their addresses (up to
+    /// 10000)
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub limit: u32,
@@ -227,10 +231,11 @@ pub struct ClientsArgs {
 /// Arguments of `explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// The epoch to explain [default: the last one that began with a new master]
+    /// The election to explain, given by its epoch, a number that grows with each election
+    /// [default: the last election that changed the master]
     #[arg(value_name = "EPOCH")]
     pub epoch: Option<u64>,
-    /// Address, name or pod of the node to ask
+    /// The sidecar to ask: its address, its name, or the name of its pod
     #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
     pub http: String,
 }
@@ -238,11 +243,11 @@ pub struct ExplainArgs {
 /// Arguments of `switchover`.
 #[derive(Args, Clone, Debug)]
 pub struct SwitchoverArgs {
-    /// Name, pod or IP address of the node whose Redis becomes the master [default: the healthy
-    /// node that started last]
+    /// The sidecar whose Redis becomes master: its name, pod name or IP address [default: the
+    /// healthy sidecar that started last]
     #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
     pub to: Option<String>,
-    /// In a Redis Cluster: the shard whose master moves
+    /// In a Redis Cluster, the number of the shard that gets a new master
     #[arg(long, value_name = "I")]
     pub shard: Option<u16>,
     /// The request.
@@ -253,8 +258,8 @@ pub struct SwitchoverArgs {
 /// Arguments of `pause`.
 #[derive(Args, Clone, Debug)]
 pub struct PauseArgs {
-    /// The pause ends by itself after this time, such as 30m: at most a week [default: it lasts
-    /// until `redis-hive resume`]
+    /// Allow failovers again automatically after this time, such as 30m (at most a week) [default:
+    /// the pause lasts until `redis-hive resume`]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_pause_duration)]
     pub lasting: Option<Duration>,
     /// The request.
@@ -265,8 +270,9 @@ pub struct PauseArgs {
 /// Arguments of `resume`.
 #[derive(Args, Clone, Debug)]
 pub struct ResumeArgs {
-    /// Serve clients with the data from before another hive took it over. First make sure that
-    /// clients cannot reach that hive: its later writes are not copied
+    /// Serve clients again after another hive has taken over with `import cutover`. First make sure
+    /// that clients cannot reach the other hive. This hive continues with its data from before the
+    /// cutover, without the writes that the other hive has accepted since
     #[arg(long)]
     pub take_back: bool,
     /// The request.
@@ -277,8 +283,9 @@ pub struct ResumeArgs {
 /// Arguments of `start-without`.
 #[derive(Args, Clone, Debug)]
 pub struct StartWithoutArgs {
-    /// The members that `redis-hive status` waits for, as in --members. Make sure that they are
-    /// switched off, and not only cut off
+    /// Names of the missing pods or hosts, as listed in --members. `redis-hive status` shows which
+    /// ones the hive is waiting for. First make sure that they are switched off, and not just
+    /// unreachable
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
     /// The request.
@@ -292,10 +299,10 @@ pub struct ChangeArgs {
     /// The node that receives the request.
     #[command(flatten)]
     pub hive: AskArgs,
-    /// Your name, for the journal and `redis-hive explain`
+    /// Your name, to be shown with this change in the event journal and by `redis-hive explain`
     #[arg(long, value_name = "NAME")]
     pub by: Option<String>,
-    /// The reason, for the journal and `redis-hive explain`
+    /// Why you make this change, to be shown in the event journal and by `redis-hive explain`
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
 }
@@ -303,8 +310,9 @@ pub struct ChangeArgs {
 /// Arguments of `backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// The file, which is replaced when the copy is complete; - = standard output. For a Redis
-    /// Cluster: the directory in which a new one with a file for each shard is created
+    /// The RDB file to write, or - for standard output. An existing file is replaced only when the
+    /// backup is complete. For a Redis Cluster, give a directory: the backup is a new subdirectory
+    /// with one file for each shard
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// The node that receives the request.
@@ -315,17 +323,18 @@ pub struct BackupArgs {
 /// Arguments of `restore`.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArgs {
-    /// The file; - = standard input
+    /// The RDB file to load, or - for standard input
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The --name of the hive, which protects from restoring into the wrong one: see `redis-hive
-    /// status`
+    /// Name of the hive whose data is replaced, as `redis-hive status` shows it. This protects you
+    /// from restoring into the wrong hive
     #[arg(long, value_name = "NAME")]
     pub hive: String,
-    /// Do not save the present data first; it is lost
+    /// Do not save the hive's current data before replacing it. That data is then lost for good
     #[arg(long)]
     pub discard: bool,
-    /// Take a file that seems too large for maxmemory, or is only the base of an append-only file
+    /// Load the file even if it seems too large for maxmemory, or is only the base file of an AOF
+    /// and so is missing later writes
     #[arg(long)]
     pub force: bool,
     /// The request.
@@ -336,48 +345,51 @@ pub struct RestoreArgs {
 /// A step of an import.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportStep {
-    /// Copy the data of the server, and follow its writes
+    /// Copy the data of the old server, and keep replicating its writes
     Start,
-    /// Show the progress
+    /// Show how far the import has got
     Status,
-    /// End the writes to the server, and make its data those of the hive
+    /// Stop writes on the old server, and replace the hive's data with the imported data
     Cutover,
-    /// End the import; the server and the hive keep their data
+    /// Cancel the import. The old server and the hive each keep their own data
     Abort,
-    /// For a managed server: write its keys to standard output, as a file for `restore`
+    /// Write all keys of a server to standard output, as a file for `restore`. Use this for a
+    /// managed server that allows no replication
     Dump,
 }
 
 /// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
-    /// The step
+    /// The step of the import to run
     #[arg(value_enum, value_name = "STEP")]
     pub step: ImportStep,
-    /// For start and dump: the server, redis://[USER@]HOST[:PORT], rediss:// for TLS, or
-    /// redis+sentinel://HOST[:PORT]/NAME
+    /// For start and dump: address of the old server, as redis://[USER@]HOST[:PORT], rediss:// for
+    /// TLS, or redis+sentinel://HOST[:PORT]/NAME
     #[arg(value_name = "ADDRESS")]
     pub from: Option<String>,
-    /// For start and dump: file with the password of the server, and that of its Sentinel in a second line, - = standard input; or set
-    /// HIVE_IMPORT_PASSWORD
+    /// For start and dump: file with the old server's password, or - for standard input (or set
+    /// HIVE_IMPORT_PASSWORD). If its Sentinels have a different password, put that on a second line
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// For start and dump: PEM file with the CA certificates of the server, for rediss://, - = standard
-    /// input, after the password
+    /// For start and dump: PEM file with the CA certificates of an old server at a rediss://
+    /// address. Use - to send them on standard input, after the password
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// For start: the hive has data, which is replaced at the cutover
+    /// For start: allow an import into a hive that already has data. The cutover replaces that data
     #[arg(long)]
     pub replace: bool,
-    /// For start: do not save the data of the hive first; it is lost at the cutover
+    /// For start: do not save the hive's current data first. That data is lost for good at the
+    /// cutover
     #[arg(long)]
     pub discard: bool,
-    /// For cutover: time for which the clients of the server wait with writes, up to 60 s, before
-    /// they are disconnected
+    /// For cutover: keep the old server's writers waiting for this many seconds (up to 60), and
+    /// then disconnect them. This gives you time to point their address at the hive
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=MAX_HOLD_SECONDS))]
     pub hold: u64,
-    /// For cutover: if the server does not return, take over what the hive has of it
+    /// For cutover: use the data imported so far, if the old server is lost. Writes that had not
+    /// arrived are lost. First make sure that clients can no longer reach the old server
     #[arg(long)]
     pub force: bool,
     /// The request.
@@ -388,23 +400,23 @@ pub struct ImportArgs {
 /// What `dev` takes.
 #[derive(clap::Args, Clone, Debug)]
 pub struct DevArgs {
-    /// Number of nodes
+    /// Number of Redis servers to start, each with its sidecar
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: u8,
-    /// Run a Redis Cluster of this many shards instead, each with --nodes nodes
+    /// Run a Redis Cluster with this many shards instead of a hive. Each shard has --nodes servers
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub shards: Option<u8>,
-    /// Port of the write endpoint on 127.0.0.1; the read endpoint has the next port
+    /// Port on 127.0.0.1 for clients that write. The next port is for clients that only read
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]
     pub base_port: u16,
-    /// aof = the nodes keep their data on disk, so it returns after all of them were killed
+    /// With `aof`, the servers keep their data on disk, so it survives when you kill all of them
     #[arg(long, default_value = "off", value_name = "off|aof")]
     #[arg(value_parser = ["off", "aof"], hide_possible_values = true)]
     pub persistence: String,
-    /// Extra argument for every sidecar, such as --hive-arg=--sentinel-port=26379; may be repeated
+    /// Extra argument for every sidecar, such as --hive-arg=--sentinel-port=26379. May be repeated
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     pub hive_arg: Vec<String>,
     /// Executes the command after `--` so that it dies with this process; used to start nodes
@@ -418,10 +430,11 @@ pub struct DevArgs {
 /// The node that receives a request, and the secret for it.
 #[derive(Args, Clone, Debug)]
 pub struct AskArgs {
-    /// Address, name or pod of the node to ask; a node in another pod requires the secret
+    /// The sidecar to ask: its address, its name, or the name of its pod. To ask a sidecar in
+    /// another pod, you need the sidecars' shared secret (--secret-file)
     #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
     pub http: String,
-    /// File with the secret of the hive, as for `run`; or set HIVE_SECRET
+    /// File with the sidecars' shared secret, the same as for `run` (or set HIVE_SECRET)
     #[arg(long, env = "HIVE_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<String>,
 }
@@ -445,10 +458,13 @@ fn parse_pause_duration(text: &str) -> Result<Duration, String> {
 const MAIN_HELP: &str = "\
 Examples:
   redis-hive dev                          try it out on this machine
-  redis-hive status                       show problems and all nodes
+  redis-hive status                       show whether writes work, and problems
   redis-hive switchover --to redis-1      move the master without losing a write
   redis-hive explain                      explain the last change of the master
 
+A hive is a group of Redis servers with one master. Beside each server runs a
+redis-hive sidecar. On Kubernetes, run commands in the container `hive`, as in
+`kubectl exec POD -c hive -- redis-hive status`.
 Exit codes: 0 success, 1 failure, 64 bad usage, 69 a needed service is not
 available.";
 
@@ -458,8 +474,8 @@ Examples:
   redis-hive run --peer 10.0.0.2 --peer 10.0.0.3 --redis 127.0.0.1:6379
   redis-hive run --service redis-hive-peers --quorum 2 --witness
 
--h shows the basic flags, and --help all. Every flag can also be set as a
-variable: --peer-port is HIVE_PEER_PORT.
+-h shows the basic flags, and --help shows all of them. Every flag can also be
+set as an environment variable: --peer-port is HIVE_PEER_PORT.
 Exit codes: 0 stopped by a signal, 1 failure, 64 invalid flags (all listed).";
 
 const PROXY_HELP: &str = "\
@@ -468,8 +484,9 @@ Examples:
   redis-hive proxy --service redis-hive-peers.shop --listen 127.0.0.1:7000
   redis-hive proxy --peer 10.0.0.2 --client-secret-file /run/hive/client
 
-The application connects to --listen as to a Redis. Every flag can be set as a
-variable too: --http-port is HIVE_HTTP_PORT.
+The application connects to the --listen address as if it were a single Redis.
+Every flag can also be set as an environment variable: --http-port is
+HIVE_HTTP_PORT.
 Exit codes: 0 stopped by a signal, 1 cannot listen, 64 invalid flags.";
 
 const CHECK_HELP: &str = "\
@@ -478,19 +495,18 @@ Examples:
   redis-hive check --service redis-hive-peers --redis 127.0.0.1:6379
   redis-hive check --json
 
-With the variables of a node of Redis Cluster, this is `cluster check`.
-Exit codes: 0 nothing to fix, 1 something to fix, 64 invalid flags (all are
-listed).";
+In the sidecar container of a Redis Cluster, this runs `cluster check`.
+Exit codes: 0 nothing to fix, 1 something to fix, 64 invalid flags (all listed).";
 
 const STATUS_HELP: &str = "\
 Examples:
   redis-hive status
   redis-hive status --watch --http redis-hive-1
-  redis-hive status --all                 with the details of a node
+  redis-hive status --all                 with details about the sidecar
   redis-hive status --json
 
-Exit codes: 0 healthy, 1 there is a problem, 64 bad usage, 69 the
-node does not answer. With --watch: 0 when it is interrupted.";
+Exit codes: 0 healthy, 1 there is a problem, 64 bad usage, 69 the sidecar does
+not answer. With --watch, the exit code is 0 when you interrupt the command.";
 
 const CLIENTS_HELP: &str = "\
 Examples:
@@ -498,83 +514,89 @@ Examples:
   redis-hive clients --http 10.0.0.7 --secret-file /run/hive/secret
   redis-hive clients --json --limit 10000
 
-A narrow terminal cuts the last columns; pipes get all of them.
-Exit codes: 0 success, 1 refused (with the reason), 64 bad usage, 69 the node
-does not answer.";
+In a narrow terminal the last columns are cut off. To see all of them, pipe the
+output into another program.
+Exit codes: 0 success, 1 refused (the reason is printed), 64 bad usage, 69 the
+sidecar does not answer.";
 
 const EXPLAIN_HELP: &str = "\
 Examples:
   redis-hive explain                      the last change of the master
-  redis-hive explain 7                    the change that began epoch 7
-  redis-hive explain --http 10.0.0.7      from the journal of that node
+  redis-hive explain 7                    the election with epoch number 7
+  redis-hive explain --http 10.0.0.7      as that sidecar saw it
 
-A node knows the last 256 changes that it has seen since it started.
-Exit codes: 0 success, 1 the node knows no such change, 64 bad usage, 69 the
-node does not answer.";
+Each sidecar remembers the last 256 changes that it has seen since it started.
+If a sidecar has restarted since the change, ask another one.
+Exit codes: 0 success, 1 the sidecar knows no such change, 64 bad usage, 69 the
+sidecar does not answer.";
 
 const SWITCHOVER_HELP: &str = "\
 Examples:
-  redis-hive switchover                   to the healthy node that started last
+  redis-hive switchover                   to the healthy pod that started last
   redis-hive switchover --to redis-hive-1
   redis-hive switchover --shard 2         in a Redis Cluster
   redis-hive switchover --by ada --reason upgrade
   redis-hive switchover --http 10.0.0.1 --secret-file /run/hive/secret
 
-You can ask any node: it forwards the request to the leader.
-Exit codes: 0 the master has moved, 1 it has not (with the reason), 64 bad
-usage, 69 the node does not answer.";
+You can ask any sidecar, because it forwards the request to the leader.
+Exit codes: 0 the master has moved, 1 it has not moved (the reason is printed),
+64 bad usage, 69 the sidecar does not answer.";
 
 const PAUSE_HELP: &str = "\
 Examples:
   redis-hive pause --for 30m --by ada --reason repair
   redis-hive pause --http 10.0.0.1 --secret-file /run/hive/secret
 
-If the master dies during a pause, no other Redis takes its place: keep the
-pause short. Each new request replaces the end of the pause.
-Exit codes: 0 paused, 1 refused (with the reason), 64 bad usage, 69 the node
-does not answer.";
+Keep the pause short: if the master dies during a pause, no replica takes over.
+Running `pause` again replaces the time at which the pause ends.
+Exit codes: 0 paused, 1 refused (the reason is printed), 64 bad usage, 69 the
+sidecar does not answer.";
 
 const RESUME_HELP: &str = "\
 Examples:
   redis-hive resume
   redis-hive resume --http 10.0.0.1 --secret-file /run/hive/secret
-  redis-hive resume --take-back           although another hive has the data
+  redis-hive resume --take-back           after a cutover to another hive
 
-Exit codes: 0 resumed, 1 refused (with the reason), 64 bad usage, 69 the node
-does not answer.";
+Exit codes: 0 resumed, 1 refused (the reason is printed), 64 bad usage, 69 the
+sidecar does not answer.";
 
 const START_WITHOUT_HELP: &str = "\
 Examples:
   redis-hive start-without redis-2
   redis-hive start-without redis-2 --http 10.0.0.1 --secret-file secret
 
-With --persistence, a hive without a running copy waits for a missing member,
-unless the other volumes prove that they have every acknowledged write. This
-command elects the best of them. A named member that returns later is rescued,
+With --persistence aof, a hive whose servers have all stopped waits for a
+missing pod, unless the other volumes are known to have every acknowledged
+write. This command ends the wait, and starts from the best remaining volume. If
+a pod that you named returns later, its data is saved to rescued/ on its volume,
 and then overwritten.
-Of different data sets, name the members whose data you discard.
-Exit codes: 0 started, 1 refused (with the reason), 64 bad usage, 69 the node
-does not answer.";
+If the hive waits because its volumes hold unrelated data sets, name the pods
+whose data you want to discard.
+Exit codes: 0 started, 1 refused (the reason is printed), 64 bad usage, 69 the
+sidecar does not answer.";
 
 const BACKUP_HELP: &str = "\
 Examples:
   redis-hive backup dump.rdb --http 10.0.0.1 --secret-file /run/hive/secret
   redis-hive backup - > dump.rdb.new && mv dump.rdb.new dump.rdb
-  redis-hive backup backups/              of a Redis Cluster
+  redis-hive backup backups/              back up a Redis Cluster
 
-The copy comes from a replica if one is in sync. No --backup-dir is needed.
-Exit codes: 0 the file is complete and checked, 1 there is no new file, 64 bad
-usage, 69 the node does not answer.";
+The data is taken from a replica if one is in sync. The sidecars need no
+--backup-dir for this command.
+Exit codes: 0 the file is complete and checked, 1 no new file was written,
+64 bad usage, 69 the sidecar does not answer.";
 
 const RESTORE_HELP: &str = "\
 Examples:
   redis-hive restore dump.rdb --hive shop --http 10.0.0.1 --secret-file secret
   redis-hive restore - --hive shop < dump.rdb
 
-A replica loads the file while clients continue. Then all nodes take its data.
-The present data is saved to --rescue-dir first.
-Exit codes: 0 all clients have the data of the file, 1 the hive keeps its data,
-64 bad usage, 69 the node does not answer.";
+The current data is first saved to the sidecars' --rescue-dir. A replica then
+loads the file while clients keep using the old data. Finally that replica
+becomes master, and all other servers replicate from it.
+Exit codes: 0 all clients see the restored data, 1 the hive keeps its data,
+64 bad usage, 69 the sidecar does not answer.";
 
 const IMPORT_HELP: &str = "\
 Examples:
@@ -584,10 +606,11 @@ Examples:
   redis-hive import abort
   redis-hive import dump rediss://managed:6380 --ca-file ca.pem >dump.rdb
 
-Only the cutover changes something for clients: those of the old server wait for
-a moment with their writes, and then have to use the hive.
-Exit codes: 0 done, 1 refused or failed (with the reason), 64 bad usage, 69 the
-node does not answer.";
+Clients notice nothing until the cutover. At the cutover, writes to the old
+server wait for a moment and are then refused, so its clients must move to the
+hive. Do not write to the hive before that: the imported data replaces its data.
+Exit codes: 0 done, 1 refused or failed (the reason is printed), 64 bad usage,
+69 the sidecar does not answer.";
 
 const DEV_HELP: &str = "\
 Examples:
@@ -596,9 +619,9 @@ Examples:
   redis-hive dev --shards 3 --nodes 2
   redis-hive dev --hive-arg=--quorum=2
 
-It uses redis-server or valkey-server from PATH, loopback addresses from
-127.0.0.1, and a temporary directory. When it ends, all nodes and files are
-gone.
+This command uses redis-server or valkey-server from PATH, loopback addresses
+starting at 127.0.0.1, and a temporary directory. When you quit, it stops all
+servers and deletes their data.
 Exit codes: 0 stopped, 1 failure, 64 bad usage, 69 there is no redis-server, or
 a port is in use.";
 

@@ -24,32 +24,47 @@ use super::{init_logging, run_service};
 /// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
 const SHARED_FLAGS: [(&str, &str); 24] = [
     ("service", ""),
-    ("peer", "IP address of another node, in addition to --service or instead; may be repeated"),
-    ("advertise", "IP address at which other nodes and clients reach this one [default: POD_IP]"),
-    ("bind", "Address of the HTTP port"),
+    (
+        "peer",
+        "IP address of another sidecar, in addition to --service or instead of it. May be repeated",
+    ),
+    (
+        "advertise",
+        "IP address at which clients and other servers reach this pod or host [default: POD_IP]",
+    ),
+    ("bind", "IP address on which the sidecar's HTTP port listens"),
     (
         "http-port",
-        "Port of reports, probes, status, metrics and the web page; the same on all nodes",
+        "HTTP port for reports between sidecars, health probes, status, metrics and the web page. Use the same port on all sidecars",
     ),
-    ("redis", "Address of the local Redis once it is open; the port is the same on all nodes"),
-    ("redis-username", "ACL user for redis-hive"),
-    ("redis-password-file", "File with the passwords of Redis; or set HIVE_REDIS_PASSWORD"),
+    (
+        "redis",
+        "Address at which the local Redis accepts clients. Use the same port for all servers",
+    ),
+    ("redis-username", "ACL user with which the sidecar logs in to Redis"),
+    ("redis-password-file", "File with the Redis passwords (or set HIVE_REDIS_PASSWORD)"),
     ("users-file", ""),
     (
         "data-dir",
-        "The volume of the local Redis, as this process sees it. The node records there how recent the data is. REDIS_DATA replaces the default",
+        "Path at which the sidecar sees the volume of the local Redis. The sidecar keeps a state file in it that says how recent the data is. If REDIS_DATA is set, it replaces the default",
     ),
-    ("redis-tls", "Use TLS for clients, replication and the bus"),
-    ("redis-ca", "PEM file with the CA certificates that signed the certificates of Redis"),
+    ("redis-tls", "Use TLS for clients, replication and the cluster bus"),
+    ("redis-ca", "PEM file with the CA certificates that signed the Redis servers' certificates"),
     ("redis-cert", ""),
     ("redis-key", ""),
     ("redis-tls-server-name", ""),
     ("secret-file", ""),
-    ("name", "Name of the cluster, which decides the port of its bus. It must never change"),
-    ("last-copy-timeout", "How long a stopping master waits for a replica to take over"),
-    ("member-name", "The name of this node [default: --pod-name, else the host name]"),
-    ("pod-name", "Name of the pod"),
-    ("machine-name", "Name of the machine (in Kubernetes: the node), over which masters spread"),
+    (
+        "name",
+        "Name of the cluster. Never change it, because the cluster bus port is derived from it",
+    ),
+    ("last-copy-timeout", "How long a master delays its shutdown until a replica takes over"),
+    ("member-name", "Unique name of this sidecar [default: --pod-name, else the host name]"),
+    ("pod-name", "Name of this sidecar's pod"),
+    (
+        "machine-name",
+        "Name of the Kubernetes node or host, used to spread the masters over different hosts",
+    ),
     ("log-format", ""),
     ("log-level", ""),
     ("dns-server", ""),
@@ -70,9 +85,9 @@ Examples:
   redis-hive cluster check                in the container of the sidecar
   redis-hive cluster backup /backup --keep 28
 
-Start each Redis with the start-redis.sh of the chart redis-hive-cluster. Every
-flag can also be set as a variable: --shard is HIVE_SHARD. `redis-hive status`
-shows the shards.
+Start each Redis with the script start-redis.sh from the chart
+redis-hive-cluster. Every flag can also be set as an environment variable:
+--shard is HIVE_SHARD. To see the state of the shards, run `redis-hive status`.
 Exit codes: 0 success, 1 failure, 64 invalid flags.";
 
 /// Arguments of `cluster`.
@@ -89,31 +104,34 @@ pub struct ClusterArgs {
 /// The flags that `run` lacks.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ShardArgs {
-    /// The shard of this node, from 0
+    /// Number of the shard to which the local Redis belongs, starting at 0
     #[arg(long, env = "HIVE_SHARD", value_name = "I")]
     #[arg(value_parser = value_parser!(u16).range(0..i64::from(MAX_SHARDS)))]
     shard: Option<Shard>,
-    /// The wanted number of shards. Slots move once all nodes want the same number
+    /// Number of shards that the cluster should have. After a change, hash slots start to move once
+    /// all sidecars have the same number
     #[arg(long, env = "HIVE_SHARDS", value_name = "N", conflicts_with = "shards_file")]
     #[arg(value_parser = value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
     shards: Option<Shard>,
-    /// File with the number for --shards. Changes are noticed at run time
+    /// File that contains the value for --shards. The file is reloaded when it changes
     #[arg(long, env = "HIVE_SHARDS_FILE", value_name = "FILE")]
     shards_file: Option<PathBuf>,
-    /// Number of nodes in each shard, with its master
+    /// Number of Redis servers in each shard, including the master
     #[arg(long, env = "HIVE_NODES_PER_SHARD", value_name = "N", default_value_t = 2)]
     #[arg(value_parser = value_parser!(u8).range(1..=9))]
     nodes_per_shard: u8,
-    /// Port on which the local Redis listens until it is safe for clients and replicas
+    /// Temporary port on which the local Redis listens while it is not yet safe for clients and
+    /// replicas to use. Afterwards Redis listens on the port in --redis
     #[arg(long, env = "HIVE_SIDE_PORT", value_name = "PORT", default_value_t = 6378)]
     #[arg(value_parser = value_parser!(u16).range(1..))]
     side_port: u16,
-    /// DNS name under which clients reach this node, as start-redis.sh has it. Redirects use the
-    /// names once all nodes have one
+    /// DNS name at which clients reach the local Redis. Give start-redis.sh the same name. Once
+    /// every server has a name, redirects contain names instead of IP addresses
     #[arg(long, env = "HIVE_ANNOUNCE_HOSTNAME", value_name = "NAME")]
     announce_hostname: Option<String>,
-    /// How long DNS may keep the previous address of that name. For this time after its Redis
-    /// has started, a replica is not ready, and takes over only from a dead master
+    /// How long DNS caches may return an old address for --announce-hostname. Clients may not find
+    /// a restarted replica during this time, so the replica is not ready yet, and takes over only
+    /// if its master is dead
     #[arg(long, env = "HIVE_HOSTNAME_TTL", value_name = "TIME", default_value = "35s")]
     #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 35s"))]
     hostname_ttl: Duration,
@@ -121,26 +139,29 @@ pub(super) struct ShardArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum ClusterCommand {
-    /// Check the flags, the local Redis and the other nodes, and suggest fixes
+    /// Check the flags, the local Redis and the other sidecars, and suggest fixes
     Check,
-    /// Write one RDB file for each shard into a new directory
+    /// Back up the cluster into a new directory, with one RDB file for each shard
     Backup {
-        /// The directory in which the new one is created
+        /// The directory in which the backup is created as a new subdirectory
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// Afterwards delete the oldest backups of this cluster there, until this many are left
+        /// Number of this cluster's backups to keep in DIR. Older ones are deleted after the new
+        /// backup is written
         #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
         keep: Option<u16>,
     },
-    /// Fail if a shard that is about to be removed has slots, or may get some. Succeeds if no node answers
+    /// Check that the shards you are about to remove have no hash slots, and will not get any. If
+    /// no sidecar answers, the command succeeds without checking
     CheckDrained {
-        /// The number of shards that stay
+        /// Number of shards that remain after the removal
         #[arg(value_name = "N")]
         staying: Shard,
-        /// Address or name of a node to ask
+        /// Address or name of the sidecar to ask
         #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
         http: String,
-        /// Also fail if a rollout to --nodes-per-shard pods would stop the only copy of a shard
+        /// Also fail if a rollout with --nodes-per-shard pods in each shard would stop the only pod
+        /// that has a shard's data
         #[arg(long, env = "HIVE_BEFORE_ROLLOUT")]
         before_rollout: bool,
     },

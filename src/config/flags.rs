@@ -18,112 +18,121 @@ use crate::AppProxyConfig;
 /// upper case, `_` for `-`.
 #[derive(Args, Clone, Debug)]
 pub struct Flags {
-    /// Name of the headless Service that lists all nodes, in DNS or /etc/hosts; may be repeated
+    /// DNS name that resolves to the addresses of all sidecars, usually a headless Service. A name
+    /// in /etc/hosts also works. May be repeated
     #[arg(long, env = "HIVE_SERVICE", value_name = "NAME", value_delimiter = ',')]
     pub service: Vec<String>,
 
-    /// Address of another node, in addition to --service or instead of it; may be repeated
+    /// Address of another sidecar, in addition to --service or instead of it. May be repeated
     #[arg(long, env = "HIVE_PEER", value_name = "IP[:PORT]", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// IP address at which other nodes reach this one [default: POD_IP, else the local address that
-    /// DNS lists, else the address of the default route]
+    /// IP address at which the other sidecars reach this sidecar and its Redis [default: POD_IP,
+    /// else the local address that DNS lists, else the address of the default route]
     #[arg(long, env = "HIVE_ADVERTISE", value_name = "IP")]
     pub advertise: Option<String>,
 
-    /// Address of all listeners; `::` accepts IPv6 and IPv4, and becomes 0.0.0.0 on a machine
-    /// without IPv6
+    /// IP address on which the sidecar listens, for all its ports. `::` accepts IPv6 and IPv4, and
+    /// falls back to 0.0.0.0 on a host without IPv6
     #[arg(long, env = "HIVE_BIND", value_name = "IP", default_value = "::")]
     pub bind: String,
 
-    /// Port for the other nodes
+    /// Port on which the sidecars exchange heartbeats and votes
     #[arg(long, env = "HIVE_PEER_PORT", value_name = "PORT", default_value = "6390")]
     pub peer_port: String,
 
-    /// Port of the write endpoint, which always leads to the current master
+    /// Port for clients that write (the write port). The sidecar forwards them to the current
+    /// master
     #[arg(long, env = "HIVE_PROXY_PORT", value_name = "PORT", default_value = "6380")]
     pub proxy_port: String,
 
-    /// Port of the read endpoint, which leads to the local Redis while its copy is in sync,
-    /// otherwise to the master; 0 = off
+    /// Port for clients that only read (the read port). The sidecar forwards them to the local
+    /// Redis while it is in sync, and otherwise to the master. 0 disables the port
     #[arg(long, env = "HIVE_READ_PORT", value_name = "PORT", default_value = "6381")]
     pub read_port: String,
 
-    /// Port of probes, status, metrics and the web page
+    /// HTTP port for health probes, status, metrics and the web page
     #[arg(long, env = "HIVE_HTTP_PORT", value_name = "PORT", default_value = "6391")]
     pub http_port: String,
 
-    /// Address of the local Redis; other nodes connect to the same port of this node
+    /// Address of the Redis that this sidecar manages. Other pods or hosts connect to the same port
+    /// at the --advertise address
     #[arg(long, env = "HIVE_REDIS", value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
     pub redis: String,
 
-    /// Memory limit of the container of Redis, such as 1073741824 or 1GiB, because Redis does not
-    /// know it. It is only used to warn when memory gets short. 0 = the memory of the machine
+    /// Memory limit of the Redis container, such as 1073741824 or 1GiB. Redis does not know this
+    /// limit, and the sidecar uses it only to warn when memory runs low. 0 means the memory of the
+    /// host
     #[arg(long, env = "HIVE_REDIS_MEMORY_LIMIT", value_name = "SIZE", default_value = "0")]
     pub redis_memory_limit: String,
 
-    /// ACL user for redis-hive and for replication
+    /// ACL user with which the sidecar logs in to Redis, and replicas log in to the master
     #[arg(long, env = "HIVE_REDIS_USERNAME", value_name = "USER")]
     pub redis_username: Option<String>,
 
-    /// File with the password of Redis; or set HIVE_REDIS_PASSWORD. If it has several lines, the
-    /// first password is used, and the others if Redis refuses it. Changes are noticed at run time
+    /// File with the Redis password (or set HIVE_REDIS_PASSWORD). If the file has several lines,
+    /// the sidecar uses the first password, and tries the others if Redis refuses it. The file is
+    /// reloaded when it changes
     #[arg(long, env = "HIVE_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<String>,
 
-    /// File with the users of applications, as lines `user NAME on password-file=PATH RULES`. The
-    /// local Redis gets these users, and loses others. Changes are noticed at run time
+    /// File that defines the ACL users of your applications, as lines `user NAME on
+    /// password-file=PATH RULES`. The sidecar creates these users in the local Redis, and deletes
+    /// other application users. The file is reloaded when it changes
     #[arg(long, env = "HIVE_USERS_FILE", value_name = "FILE")]
     pub users_file: Option<String>,
 
-    /// Use TLS for all Redis servers, also for replication: the port in --redis is their tls-port
+    /// Use TLS for all connections to Redis servers, including replication. The port in --redis
+    /// must then be their tls-port
     #[arg(long, env = "HIVE_REDIS_TLS", value_name = "true|false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub redis_tls: Option<String>,
 
-    /// PEM file with the CA certificates that signed the certificates of Redis. Changes of this
-    /// file and the next two are noticed at run time
+    /// PEM file with the CA certificates that signed the Redis servers' certificates. This file,
+    /// --redis-cert and --redis-key are reloaded when they change
     #[arg(long, env = "HIVE_REDIS_CA", value_name = "FILE")]
     pub redis_ca: Option<String>,
 
-    /// PEM file with the client certificate for Redis
+    /// PEM file with the client certificate that the sidecar presents to Redis
     #[arg(long, env = "HIVE_REDIS_CERT", value_name = "FILE")]
     pub redis_cert: Option<String>,
 
-    /// PEM file with the key of --redis-cert
+    /// PEM file with the private key for --redis-cert
     #[arg(long, env = "HIVE_REDIS_KEY", value_name = "FILE")]
     pub redis_key: Option<String>,
 
-    /// Name in the certificates of all Redis servers [default: the address of the server]
+    /// Host name to expect in the certificate of every Redis server [default: the address of the
+    /// server]
     #[arg(long, env = "HIVE_REDIS_TLS_SERVER_NAME", value_name = "NAME")]
     pub redis_tls_server_name: Option<String>,
 
-    /// File with the secret that all nodes share; or set HIVE_SECRET. If it has several lines, the
-    /// first secret is used and all are accepted. Changes are noticed at run time
+    /// File with the shared secret by which the sidecars authenticate each other (or set
+    /// HIVE_SECRET). If the file has several lines, the sidecar uses the first secret and accepts
+    /// all of them. The file is reloaded when it changes
     #[arg(long, env = "HIVE_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<String>,
 
-    /// File with a secret that only allows `redis-hive proxy` to read routes; or set
-    /// HIVE_CLIENT_SECRET. Without it, reading routes needs no secret. Changes are noticed at run
-    /// time
+    /// File with the secret that `redis-hive proxy` needs to ask where the master is (or set
+    /// HIVE_CLIENT_SECRET). This secret allows nothing else. Without it, anyone may ask. The file
+    /// is reloaded when it changes
     #[arg(long, env = "HIVE_CLIENT_SECRET_FILE", value_name = "FILE")]
     pub client_secret_file: Option<String>,
 
-    /// File with a view secret, which allows reading clients and imports, but no changes; or set
-    /// HIVE_VIEW_SECRET. It needs --secret-file. Changes are noticed at run time
+    /// File with a read-only secret, which allows listing clients and viewing imports (or set
+    /// HIVE_VIEW_SECRET). Requires --secret-file. The file is reloaded when it changes
     #[arg(long, env = "HIVE_VIEW_SECRET_FILE", value_name = "FILE")]
     pub view_secret_file: Option<String>,
 
-    /// Name of the hive; nodes with different names never form one hive [default: the first
-    /// --service as an absolute name]
+    /// Name of the hive. Sidecars with different names never join the same hive [default: the first
+    /// --service as a fully qualified name]
     #[arg(long, env = "HIVE_NAME", value_name = "NAME")]
     pub name: Option<String>,
 
-    /// Interval between messages to each other node
+    /// How often the sidecar sends a heartbeat to each of the other sidecars
     #[arg(long, env = "HIVE_HEARTBEAT", value_name = "TIME", default_value = "200ms")]
     pub heartbeat: String,
 
-    /// A node that is silent for this long is considered dead
+    /// A sidecar that has not responded for this long is considered dead
     #[arg(long, env = "HIVE_PEER_TIMEOUT", value_name = "TIME", default_value = "1s")]
     pub peer_timeout: String,
 
@@ -131,144 +140,157 @@ pub struct Flags {
     #[arg(long, env = "HIVE_REDIS_TIMEOUT", value_name = "TIME", default_value = "7s")]
     pub redis_timeout: String,
 
-    /// How long an election waits for answers of reachable nodes
+    /// How long an election waits for the votes of the sidecars that are reachable
     #[arg(long, env = "HIVE_ELECTION_TIMEOUT", value_name = "TIME", default_value = "250ms")]
     pub election_timeout: String,
 
-    /// How long an empty node waits for a listed node that does not answer, before it may lead
+    /// How long a sidecar with an empty Redis waits before it may become leader, if another sidecar
+    /// is listed in DNS or --peer but does not respond. It waits because the other sidecar's Redis
+    /// may have data
     #[arg(long, env = "HIVE_BOOTSTRAP_TIMEOUT", value_name = "TIME", default_value = "10s")]
     pub bootstrap_timeout: String,
 
-    /// How long a client waits for a master before it receives an error
+    /// How long a client is kept waiting while there is no master, before it receives an error
     #[arg(long, env = "HIVE_HOLD_TIMEOUT", value_name = "TIME", default_value = "10s")]
     pub hold_timeout: String,
 
-    /// How long a stopping node serves its clients at most
+    /// The longest time for which a sidecar keeps serving its connected clients when it shuts down
     #[arg(long, env = "HIVE_DRAIN_TIMEOUT", value_name = "TIME", default_value = "15s")]
     pub drain_timeout: String,
 
-    /// How long a stopping node that holds the only complete copy waits for another node to start
-    /// copying it. Then it waits as long as the copy makes progress. A second SIGTERM stops it at
-    /// once
+    /// How long a sidecar delays its shutdown if its Redis is the only one with all the data. If
+    /// another Redis starts a full sync within this time, the sidecar stays for as long as the sync
+    /// makes progress. A second SIGTERM stops the sidecar at once, which can lose the data
     #[arg(long, env = "HIVE_LAST_COPY_TIMEOUT", value_name = "TIME", default_value = "60s")]
     pub last_copy_timeout: String,
 
-    /// Time from SIGTERM until this process is killed. A stopping member that --quorum or
-    /// --sync-replicas needs, because another member is missing, stays until shortly before that
+    /// Time between SIGTERM and SIGKILL, such as the pod's terminationGracePeriodSeconds. If
+    /// another sidecar is down, and --quorum or --sync-replicas cannot be met without this one,
+    /// this sidecar delays its shutdown until shortly before the time is up
     #[arg(long, env = "HIVE_STOP_GRACE_PERIOD", value_name = "TIME", default_value = "90s")]
     pub stop_grace_period: String,
 
-    /// Number of nodes, including the leader, that must support a leader: more than half of all
-    /// nodes, or 1 = no quorum. With a quorum there are never two masters, and a failover takes
-    /// about --peer-timeout
+    /// Number of sidecars that must support a leader, including the leader itself. Use more than
+    /// half of all sidecars, or 1 for no quorum. With a quorum there are never two masters, and a
+    /// failover takes about --peer-timeout
     #[arg(long, env = "HIVE_QUORUM", value_name = "N", default_value = "1")]
     pub quorum: String,
 
-    /// Names of all nodes that count for --quorum, the same on every node; a witness as NAME:witness. A
-    /// node that is not listed follows, and does not count. Without the list all addresses count
+    /// Names of the voting members: the sidecars that count toward --quorum. Use the same list
+    /// everywhere, and write a --witness as NAME:witness. A sidecar that is not listed still joins
+    /// the hive, but does not count toward the quorum. Without the list, every discovered address
+    /// does
     #[arg(long, env = "HIVE_MEMBERS", value_name = "NAME,NAME,...", value_delimiter = ',')]
     pub members: Vec<String>,
 
-    /// The name of this node, for people and in --members [default: --pod-name, else the host name]
+    /// Name of this sidecar, as it appears in --members and in status output [default: --pod-name,
+    /// else the host name]
     #[arg(long, env = "HIVE_MEMBER_NAME", value_name = "NAME")]
     pub member_name: Option<String>,
 
-    /// Name of the pod, displayed with the address
+    /// Name of this sidecar's pod, which status output shows beside its address
     #[arg(long, env = "HIVE_POD_NAME", value_name = "NAME")]
     pub pod_name: Option<String>,
 
-    /// Name of the machine (in Kubernetes: the node), displayed with the address
+    /// Name of the Kubernetes node or host on which this sidecar runs, for status output
     #[arg(long, env = "HIVE_MACHINE_NAME", value_name = "NAME")]
     pub machine_name: Option<String>,
 
-    /// The number of other --members that must have a write before the client gets its reply. No election
-    /// loses such a write. 0: replies do not wait. The same on every node
+    /// Number of replicas that must have a write before the client gets its reply. No election
+    /// loses such a write. Only replicas listed in --members can confirm writes. With 0, replies do
+    /// not wait. Use the same value on every sidecar
     #[arg(long, env = "HIVE_SYNC_REPLICAS", value_name = "K", default_value = "0")]
     pub sync_replicas: String,
 
-    /// With --sync-replicas. required: writes wait while too few copies are there; preferred: members whose
-    /// copy is lost are not waited for
+    /// What happens when too few replicas are in sync for --sync-replicas. With `required`, writes
+    /// wait. With `preferred`, writes do not wait for a replica that reports that it has lost its
+    /// data or is shutting down, so they are less safe until it is back
     #[arg(long, env = "HIVE_SYNC_MODE")]
     #[arg(value_name = "required|preferred", default_value = "required")]
     pub sync_mode: String,
 
-    /// With --sync-replicas and --quorum. on = the write port shows no data that can still be lost: replies to
-    /// reads wait like replies to writes; off = reads do not wait
+    /// Whether replies to reads also wait for replicas, as replies to writes do. With `on`, clients
+    /// of the write port never see data that a failover could still lose. Requires --sync-replicas
+    /// and --quorum
     #[arg(long, env = "HIVE_SYNC_READS", value_name = "on|off", default_value = "off")]
     pub sync_reads: String,
 
-    /// The master accepts writes only while this many replicas are connected. The number is lowered
-    /// automatically when replicas are missing, but never below --quorum minus 1
+    /// Number of replicas that must be connected for the master to accept writes. When replicas are
+    /// missing, the leader lowers the number so that writes continue, but never below --quorum
+    /// minus 1
     #[arg(long, env = "HIVE_MIN_REPLICAS_TO_WRITE", value_name = "N", default_value = "0")]
     pub min_replicas_to_write: String,
 
-    /// Among equal copies, the node with the smallest number becomes master; 0 = standby, which leads only until
-    /// another node can
+    /// Preference for becoming master: among servers with equally recent data, the lowest number
+    /// wins. The exception is 0: such a Redis is master only until another one can take over
     #[arg(long, env = "HIVE_PRIORITY", value_name = "N", default_value = "100")]
     pub priority: String,
 
-    /// Directory in which data is saved before it is overwritten (RDB files): after a split brain, at a
-    /// restore and at an import [default: the value of --backup-dir]
+    /// Directory in which data is saved as an RDB file before it is overwritten. That happens after
+    /// a split brain, and during a restore or an import [default: the value of --backup-dir]
     #[arg(long, env = "HIVE_RESCUE_DIR", value_name = "DIR")]
     pub rescue_dir: Option<String>,
 
-    /// Maximum size of all files in --rescue-dir together, such as 512MB or 2GiB: the oldest files
-    /// are deleted when a new one is complete, and a copy that is larger is not saved. The default
-    /// grows to four times the largest copy
+    /// Maximum total size of the files in --rescue-dir, such as 512MB or 2GiB. The oldest files are
+    /// deleted to meet the limit once a new file is complete. A data set larger than the limit is
+    /// not saved. The default limit grows to four times the largest data set
     #[arg(long, env = "HIVE_RESCUE_MAX_BYTES", value_name = "SIZE", default_value = "1GiB")]
     pub rescue_max_bytes: String,
 
-    /// Directory for backups (RDB files). One node of the hive writes them, from a replica. Nodes may
-    /// share the directory, or have one each
+    /// Directory for scheduled backups (RDB files). One sidecar of the hive writes them, taking the
+    /// data from a replica. The sidecars may share the directory, or have one each
     #[arg(long, env = "HIVE_BACKUP_DIR", value_name = "DIR")]
     pub backup_dir: Option<String>,
 
-    /// Interval between two backups
+    /// How often a backup is written to --backup-dir
     #[arg(long, env = "HIVE_BACKUP_EVERY", value_name = "TIME", default_value = "6h")]
     pub backup_every: String,
 
-    /// Number of backups that stay in --backup-dir: after a new one the oldest is deleted
+    /// Number of backups to keep in --backup-dir. The oldest is deleted after a new one is written
     #[arg(long, env = "HIVE_BACKUP_KEEP", value_name = "N", default_value = "28")]
     pub backup_keep: String,
 
-    /// Directory with backups. If all nodes are empty, the hive loads the newest backup that any node
-    /// has there, or else another RDB file
+    /// Directory with backups to start from when every Redis of the hive is empty. The hive loads
+    /// the newest backup that any sidecar finds in this directory or, if there is none, another RDB
+    /// file in it
     #[arg(long, env = "HIVE_RESTORE_FROM", value_name = "DIR")]
     pub restore_from: Option<String>,
 
-    /// aof = the data outlives all nodes, in the append-only file of each Redis; it needs --members,
-    /// and Redis 7.0 or Valkey with `appendonly yes`. off = the data is only in memory
+    /// Whether the data is kept on disk. With `aof`, the hive restarts from the append-only files
+    /// after all servers have stopped. That requires --members, and Redis 7.0 or newer or Valkey
+    /// with `appendonly yes`. With `off`, the data is only in memory
     #[arg(long, env = "HIVE_PERSISTENCE", value_name = "off|aof", default_value = "off")]
     pub persistence: String,
 
-    /// With --persistence aof: the directory of the local Redis (its `dir`), as this process sees it.
-    /// The node records there how recent the data is
+    /// Path at which the sidecar sees the data directory (`dir`) of the local Redis. With
+    /// --persistence aof, the sidecar keeps a state file in it that says how recent the data is
     #[arg(long, env = "HIVE_DATA_DIR", value_name = "DIR", default_value = "/data")]
     pub data_dir: String,
 
-    /// With --persistence aof: a copy that Redis has loaded from its volume never counts for
-    /// --sync-replicas, so after an outage the hive waits for all members. Set it before you restore a
-    /// volume from a snapshot
+    /// After an outage, wait for every sidecar in --members, because any volume might be missing
+    /// acknowledged writes. Set this before you restore a volume from a snapshot. Applies to
+    /// --persistence aof with --sync-replicas
     #[arg(long, env = "HIVE_WAIT_FOR_ALL_VOLUMES", value_name = "true|false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub wait_for_all_volumes: Option<String>,
 
-    /// This hive is a standby site: it copies the data of the first site, and refuses clients until
-    /// `redis-hive import cutover` promotes it. The address is redis://[USER@]HOST[:PORT], rediss:// for
-    /// TLS, or redis+sentinel://HOST[:PORT]/NAME
+    /// Run this hive as a standby site, which replicates from the primary site at this address. A
+    /// standby site refuses clients until you promote it with `redis-hive import cutover`. The
+    /// address is redis://[USER@]HOST[:PORT], rediss:// for TLS, or
+    /// redis+sentinel://HOST[:PORT]/NAME
     #[arg(long, env = "HIVE_STANDBY_OF", value_name = "ADDRESS")]
     pub standby_of: Option<String>,
 
-    /// File with the password of the first site; or set HIVE_IMPORT_PASSWORD
+    /// File with the Redis password of the site in --standby-of (or set HIVE_IMPORT_PASSWORD)
     #[arg(long, env = "HIVE_STANDBY_PASSWORD_FILE", value_name = "FILE")]
     pub standby_password_file: Option<String>,
 
-    /// PEM file with the CA certificates of the first site, for rediss://
+    /// PEM file with the CA certificates of the site in --standby-of, if its address is rediss://
     #[arg(long, env = "HIVE_STANDBY_CA_FILE", value_name = "FILE")]
     pub standby_ca_file: Option<String>,
 
-    /// Vote in elections without a local Redis: --redis is ignored, but the login settings are used
-    /// for the master
+    /// Run as a witness: a sidecar that votes in elections but has no Redis of its own. A witness
+    /// ignores --redis, but uses the Redis login settings to connect to the master
     #[arg(long, env = "HIVE_WITNESS", value_name = "true|false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub witness: Option<String>,
@@ -277,26 +299,29 @@ pub struct Flags {
     #[command(flatten)]
     pub forwarding: ForwardingFlags,
 
-    /// Maximum number of clients of both endpoints together; further ones receive an error. All
-    /// nodes together use at most maxclients of the master minus 64
+    /// Maximum number of client connections on this sidecar's write and read ports together.
+    /// Further clients receive an error. All sidecars together also stay at least 64 connections
+    /// below the master's maxclients
     #[arg(long, env = "HIVE_MAX_CLIENTS", value_name = "N", default_value = "10000")]
     pub max_clients: String,
 
-    /// Maximum number of clients with the same ACL user, of both endpoints together; 0 = no limit.
-    /// Clients without a login count for the user default
+    /// Maximum number of connections for each ACL user, on the write and read ports together.
+    /// Clients that have not logged in belong to the user `default`. 0 means no limit
     #[arg(long, env = "HIVE_MAX_CLIENTS_PER_USER", value_name = "N", default_value = "0")]
     pub max_clients_per_user: String,
 
-    /// Port for clients of Redis Sentinel, usually 26379; 0 = off. Use the same port on all nodes
+    /// Port on which the sidecar answers like a Redis Sentinel, usually 26379. Use the same port on
+    /// all sidecars. 0 disables the port
     #[arg(long, env = "HIVE_SENTINEL_PORT", value_name = "PORT", default_value = "0")]
     pub sentinel_port: String,
 
-    /// Name under which clients of Redis Sentinel ask for the master
+    /// Master name that Sentinel clients ask for on --sentinel-port
     #[arg(long, env = "HIVE_SENTINEL_NAME", value_name = "NAME", default_value = "mymaster")]
     pub sentinel_name: String,
 
-    /// Addresses that clients of Redis Sentinel receive. proxy = the write endpoint of the leader
-    /// and the read endpoints; master = the Redis servers themselves, without a proxy
+    /// Which addresses Sentinel clients are sent to. With `proxy`, they get the leader's write port
+    /// and the sidecars' read ports. With `master`, they get the Redis servers themselves, and
+    /// bypass the sidecars
     #[arg(long, env = "HIVE_SENTINEL_ANNOUNCE")]
     #[arg(value_name = "proxy|master", default_value = "proxy")]
     pub sentinel_announce: String,
@@ -309,42 +334,45 @@ pub struct Flags {
 /// The flags as text, which [`AppProxyConfig::from_flags`] validates.
 #[derive(Args, Clone, Debug)]
 pub struct BesideFlags {
-    /// Name of the headless Service that lists all nodes, in DNS or /etc/hosts; may be repeated
+    /// DNS name that resolves to the addresses of all sidecars, usually a headless Service. A name
+    /// in /etc/hosts also works. May be repeated
     #[arg(long, env = "HIVE_SERVICE", value_name = "NAME", value_delimiter = ',')]
     pub service: Vec<String>,
 
-    /// Address of a node, in addition to or instead of --service; can be repeated. The default port is
-    /// --http-port
+    /// Address of a sidecar, in addition to --service or instead of it. The port defaults to
+    /// --http-port. May be repeated
     #[arg(long, env = "HIVE_PEER", value_name = "IP[:PORT]", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// Address on which the application connects
+    /// Address on which this proxy accepts the application's Redis connections
     #[arg(long, env = "HIVE_LISTEN", value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
     pub listen: String,
 
-    /// Port for /metrics, /clients and /livez of this proxy, on 127.0.0.1 if no address is given
+    /// Port on which this proxy serves /metrics, /clients and /livez. Without an IP address, it
+    /// listens on 127.0.0.1
     #[arg(long, env = "HIVE_HTTP_LISTEN", value_name = "[IP:]PORT")]
     pub http_listen: Option<String>,
 
-    /// HTTP port of the nodes (their --http-port)
+    /// HTTP port of the hive's sidecars (their --http-port), which this proxy asks where the master
+    /// is
     #[arg(long, env = "HIVE_HTTP_PORT", value_name = "PORT", default_value = "6391")]
     pub http_port: String,
 
-    /// File with the client secret, if the nodes have one; or set HIVE_CLIENT_SECRET. Changes are
-    /// noticed at run time
+    /// File with the secret from the sidecars' --client-secret-file, if they have one (or set
+    /// HIVE_CLIENT_SECRET). The file is reloaded when it changes
     #[arg(long, env = "HIVE_CLIENT_SECRET_FILE", value_name = "FILE")]
     pub client_secret_file: Option<String>,
 
-    /// If a node is silent for this long, another one is used. If the nodes have a longer
-    /// --peer-timeout, theirs is used
+    /// If a sidecar has not responded for this long, the proxy switches to another one. If the
+    /// sidecars have a longer --peer-timeout, the proxy uses their value
     #[arg(long, env = "HIVE_PEER_TIMEOUT", value_name = "TIME", default_value = "1s")]
     pub peer_timeout: String,
 
-    /// How long a client waits for a master before it receives an error
+    /// How long a client is kept waiting while there is no master, before it receives an error
     #[arg(long, env = "HIVE_HOLD_TIMEOUT", value_name = "TIME", default_value = "10s")]
     pub hold_timeout: String,
 
-    /// How long a stopping proxy serves its clients at most
+    /// The longest time for which the proxy keeps serving its connected clients when it shuts down
     #[arg(long, env = "HIVE_DRAIN_TIMEOUT", value_name = "TIME", default_value = "15s")]
     pub drain_timeout: String,
 
@@ -352,7 +380,7 @@ pub struct BesideFlags {
     #[command(flatten)]
     pub forwarding: ForwardingFlags,
 
-    /// Maximum number of clients; further ones receive an error
+    /// Maximum number of client connections. Further clients receive an error
     #[arg(long, env = "HIVE_MAX_CLIENTS", value_name = "N", default_value = "10000")]
     pub max_clients: String,
 
@@ -364,26 +392,29 @@ pub struct BesideFlags {
 /// How clients are forwarded, by a node or by a proxy beside an application.
 #[derive(Args, Clone, Debug)]
 pub struct ForwardingFlags {
-    /// Number of proxy threads, at most the number of available CPUs
+    /// Number of threads that forward client traffic, limited to the number of available CPUs
     #[arg(long, env = "HIVE_PROXY_THREADS", value_name = "N", default_value = "2")]
     pub proxy_threads: String,
 
-    /// auto = move large values inside the kernel, with splice(2); off = copy everything
+    /// How large values are forwarded. With `auto`, they stay inside the kernel, using splice(2).
+    /// With `off`, all data is copied through this process
     #[arg(long, env = "HIVE_SPLICE", value_name = "auto|off", default_value = "auto")]
     pub splice: String,
 
-    /// session = every client has its own connection to the master; shared = ordinary requests of many
-    /// clients share connections, which saves CPU time of Redis
+    /// Whether clients share connections to the master. With `session`, every client has its own
+    /// connection. With `shared`, ordinary requests of many clients share connections, which saves
+    /// CPU time in Redis
     #[arg(long, env = "HIVE_POOL_MODE", value_name = "session|shared", default_value = "session")]
     pub pool_mode: String,
 
-    /// on = clients keep their connection when the master changes, if that is safe; off = all
-    /// clients are disconnected
+    /// Whether client connections survive a change of master. With `on`, a connection continues on
+    /// the new master if that is safe. With `off`, all clients are disconnected
     #[arg(long, env = "HIVE_MOVE_SESSIONS", value_name = "on|off", default_value = "on")]
     pub move_sessions: String,
 
-    /// on = client libraries that ask for it are notified while they wait for a master, and extend
-    /// their timeouts; off = CLIENT MAINT_NOTIFICATIONS is refused, as by Redis
+    /// Whether to notify client libraries that they are waiting for a master, so that they extend
+    /// their timeouts. Libraries ask for this with CLIENT MAINT_NOTIFICATIONS. With `off`, that
+    /// command is refused, as Redis itself refuses it
     #[arg(long, env = "HIVE_MAINT_NOTIFICATIONS", value_name = "on|off", default_value = "on")]
     pub maint_notifications: String,
 }
@@ -391,11 +422,11 @@ pub struct ForwardingFlags {
 /// What every process needs that runs for long.
 #[derive(Args, Clone, Debug)]
 pub struct ProcessFlags {
-    /// json or text [default: json in a container, else text]
+    /// Format of the log: json or text [default: json in a container, else text]
     #[arg(long, env = "HIVE_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<String>,
 
-    /// error, warn, info, debug or trace
+    /// How much to log: error, warn, info, debug or trace
     #[arg(long, env = "HIVE_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
 
