@@ -283,7 +283,7 @@ fn envoy_follows_a_resize() {
 
 /// Runs what a block of the manual runs in the pod `move-in`, with `volume` as its `/backup`.
 fn run_in_pod(heading: &str, volume: &Path, old: SocketAddr) -> Output {
-    let block = documented("docs/operate/cluster.md", heading);
+    let block = documented("docs/cluster/migrate.md", heading);
     let (_, rest) = block.split_once("kubectl exec --stdin move-in -- ").expect("a command");
     let command = rest.lines().next().unwrap().replace("/backup", volume.to_str().unwrap());
     let command = command.replace("<deploy/", &format!("<{}/deploy/", repo_root().display()));

@@ -15,7 +15,7 @@ use crate::objects::{as_slice, parse_yaml};
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
 const RUNBOOK_URL: &str = "docs/runbook.md";
 /// The parts that every entry of the runbook must have.
-const RUNBOOK_SECTIONS: [&str; 3] = ["- **Means**: ", "- **Look at**: ", "- **Do**: "];
+const RUNBOOK_SECTIONS: [&str; 3] = ["**What happened.**", "**Your data.**", "**What to do.**"];
 
 /// Returns `None` if PyYAML is not installed.
 fn alerts() -> Option<Vec<Value>> {
