@@ -179,12 +179,13 @@ impl Finding {
 
     /// A finding for a problem that `status` reports too, with the same explanation and advice.
     fn from_problem(
+        config: &Config,
         id: impl Into<Cow<'static, str>>,
         level: FindingLevel,
         problem: &Problem,
     ) -> Finding {
-        let entry = problem.code.entry();
-        Finding { level, ..Finding::warn(id, &**problem, entry.meaning, entry.advice) }
+        let it = crate::node::installation(config, config.advertise).explain(problem);
+        Finding { level, ..Finding::warn(id, it.text, it.means, it.advice) }
     }
 
     /// The first word of the id.
@@ -236,8 +237,7 @@ fn format_finding(finding: &Finding, colours: bool) -> String {
     format!("{tag} {:8} {lines}\n", finding.subject())
 }
 
-/// Warns only about a clock that is obviously wrong, because the election uses the time of day only
-/// to choose between equal copies.
+/// Warns only about a clock that is obviously wrong. `status` compares the clocks of the nodes.
 fn check_clock(now: SystemTime) -> Finding {
     let ms = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis();
     let ms = u64::try_from(ms).unwrap_or(u64::MAX);
@@ -248,8 +248,8 @@ fn check_clock(now: SystemTime) -> Finding {
     Finding::warn(
         "clock.unset",
         format!("{observed}, which cannot be"),
-        "between equal copies the hive that lost its leader first wins, by the clock; log lines \
-         cannot be put in order",
+        "if two Redis servers hold unrelated data, the clocks help decide which data is kept. They \
+         also decide which backup is the newest, and break ties in elections",
         "set the node's clock (NTP)",
     )
 }
@@ -483,7 +483,7 @@ fn check_missing_secret(config: &Config) -> Finding {
         return Finding::ok("secret", "none, and only this machine reaches the peer port");
     }
     let problem = Problem::new(Code::NoSecret, &[&"this node"]);
-    Finding::from_problem("secret.none", FindingLevel::Warn, &problem)
+    Finding::from_problem(config, "secret.none", FindingLevel::Warn, &problem)
 }
 
 fn is_short_secret(secret: &Secret) -> bool {
@@ -542,7 +542,7 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
     };
     let local = RedisAddr::new(config.redis.ip(), config.redis.port());
     let unusable = |problem: &Problem| {
-        vec![Finding::from_problem(finding_id(problem.code), FindingLevel::Bad, problem)]
+        vec![Finding::from_problem(config, finding_id(problem.code), FindingLevel::Bad, problem)]
     };
     let (connection, info) =
         match query_local_redis(&access, local.into(), REDIS_CHECK_TIMEOUT).await {
@@ -552,7 +552,12 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
     let mut findings = vec![describe_server(config, &info)];
     if connection.login().used_fallback_password() {
         let problem = Problem::new(Code::OldLoginUsed, &[&config.redis]);
-        findings.push(Finding::from_problem("config.warning", FindingLevel::Warn, &problem));
+        findings.push(Finding::from_problem(
+            config,
+            "config.warning",
+            FindingLevel::Warn,
+            &problem,
+        ));
     }
     findings.extend(check_certificates(&access, config));
     findings.extend(check_reachability(config, &access, own_ip).await);
@@ -571,14 +576,19 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
         }
         Err(error) => {
             let problem = Problem::new(Code::SettingUnknown, &[&"save", &error]);
-            findings.push(Finding::from_problem("redis.config", FindingLevel::Bad, &problem));
+            findings.push(Finding::from_problem(
+                config,
+                "redis.config",
+                FindingLevel::Bad,
+                &problem,
+            ));
         }
     }
     if let Some(dir) = &config.data_dir
         && let Ok(Some(problem)) =
             timeout(REDIS_CHECK_TIMEOUT, replay_problem(dir, &connection, &info)).await
     {
-        findings.push(Finding::from_problem("volume.replay", FindingLevel::Bad, &problem));
+        findings.push(Finding::from_problem(config, "volume.replay", FindingLevel::Bad, &problem));
     }
     findings.extend(check_permissions(&connection, config, &info).await);
     findings
@@ -633,7 +643,9 @@ fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
     let mut findings: Vec<Finding> = access
         .problems(now)
         .into_iter()
-        .map(|problem| Finding::from_problem("tls.certificate", FindingLevel::Warn, &problem))
+        .map(|problem| {
+            Finding::from_problem(config, "tls.certificate", FindingLevel::Warn, &problem)
+        })
         .collect();
     findings.extend(access.ca_lacks_root().then(|| {
         Finding::warn(
@@ -661,8 +673,10 @@ async fn check_reachability(
     let local = RedisAddr::new(config.redis.ip(), config.redis.port());
     Some(match check_own_address(access, local.into(), addr).await {
         Ok(None) => Finding::ok("outside", format!("other nodes can connect to it at {addr}")),
-        Ok(Some(warning)) => Finding::from_problem("outside.open", FindingLevel::Warn, &warning),
-        Err(problem) => Finding::from_problem("outside.shut", FindingLevel::Bad, &problem),
+        Ok(Some(warning)) => {
+            Finding::from_problem(config, "outside.open", FindingLevel::Warn, &warning)
+        }
+        Err(problem) => Finding::from_problem(config, "outside.shut", FindingLevel::Bad, &problem),
     })
 }
 
@@ -687,7 +701,7 @@ fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Fin
         );
     }
     let problem = Problem::new(Code::NoBootFence, &[&config.redis]);
-    Finding::from_problem("fence.missing", FindingLevel::Bad, &problem)
+    Finding::from_problem(config, "fence.missing", FindingLevel::Bad, &problem)
 }
 
 /// Reads the settings of Redis that [`check_settings`] and [`check_tls_replication`] examine.
@@ -711,7 +725,7 @@ fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding>
     let differs =
         |name: &str, expected: &str| settings.get(name).filter(|value| *value != expected);
     let to_warning = |name: &str, problem: &Problem| {
-        Finding::from_problem(format!("setting.{name}"), FindingLevel::Warn, problem)
+        Finding::from_problem(config, format!("setting.{name}"), FindingLevel::Warn, problem)
     };
     let missing =
         REQUIRED_SETTINGS.iter().filter(|(name, expected)| differs(name, expected).is_some());
@@ -795,7 +809,7 @@ fn check_tls_replication(config: &Config, settings: &RedisConfigValues) -> Optio
     match (config.redis_tls.is_some(), enabled) {
         (true, false) => {
             let problem = Problem::new(Code::MissingFlag, &[&format!("--{TLS_REPLICATION} yes")]);
-            Some(Finding::from_problem("tls.replication", FindingLevel::Warn, &problem))
+            Some(Finding::from_problem(config, "tls.replication", FindingLevel::Warn, &problem))
         }
         (false, true) => Some(Finding::bad(
             "tls.replication",
@@ -838,7 +852,7 @@ async fn check_permissions(
         .into_iter()
         .chain(replication_rights_problem(&config.redis, &replication_refusal));
     let mut findings: Vec<Finding> = problems
-        .map(|problem| Finding::from_problem("user.rights", FindingLevel::Bad, &problem))
+        .map(|problem| Finding::from_problem(config, "user.rights", FindingLevel::Bad, &problem))
         .collect();
     if findings.is_empty() && name.is_some() {
         let observed = match denied {

@@ -22,7 +22,7 @@ use super::terminal::{print_line, sanitize};
 use super::{init_logging, run_service};
 
 /// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
-const SHARED_FLAGS: [(&str, &str); 24] = [
+const SHARED_FLAGS: [(&str, &str); 25] = [
     ("service", ""),
     (
         "peer",
@@ -61,6 +61,7 @@ const SHARED_FLAGS: [(&str, &str); 24] = [
     ("last-copy-timeout", "How long a master delays its shutdown until a replica takes over"),
     ("member-name", "Unique name of this sidecar [default: --pod-name, else the host name]"),
     ("pod-name", "Name of this sidecar's pod"),
+    ("namespace", ""),
     (
         "machine-name",
         "Name of the Kubernetes node or host, used to spread the masters over different hosts",
@@ -338,6 +339,7 @@ impl ShardArgs {
             (config.member_name.is_empty(), "--member-name: give each node a name of its own"),
         ])?;
         let settings = NodeSettings {
+            installation: crate::node::installation(config, Some(advertise)),
             cluster,
             member: config.member_name.clone(),
             machine: config.place.machine.clone(),

@@ -179,7 +179,7 @@ fn explain_present(status: &Status, transitions: &[Transition]) -> String {
         sentences.push(format!("Cause: {} [{}].", cause.text, cause.code));
         let effects = status.diagnosis.iter().filter(|it| it.is_outage() && it.text != cause.text);
         sentences.extend(effects.map(|effect| format!("So: {}.", effect.text)));
-        sentences.push(format!("What to do: {}.", cause.advice));
+        sentences.push("`redis-hive status` shows what to do.".to_owned());
     }
     sentences.push(describe_current_master(status, transitions));
     if let Some(Outage { since, until: Some(_), ms, why }) = &status.last_outage {
@@ -585,8 +585,8 @@ mod tests {
         status.last_outage = Some(Outage { ms: 45_000, ..Outage::default() });
         let text = explain_present(&status, &[failover()]).replace('\n', " ");
         let first = "Writes have been down for 45.0 s at 10.0.0.2. Cause: 10.0.0.2 cannot lead without a \
-                     quorum: only 1 node is reachable [no-quorum]. So: there is no leader: no Redis \
-                     accepts writes. What to do: restore the missing nodes";
+                     quorum: only 1 node is reachable [no-quorum]. So: this sidecar knows no leader, so \
+                     its clients cannot write. `redis-hive status` shows what to do.";
         assert!(text.starts_with(first) && text.ends_with(" Earlier: "), "{text}");
     }
 

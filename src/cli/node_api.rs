@@ -335,9 +335,9 @@ fn parse_admin_response(addr: &str, response: &FetchedResponse) -> Result<String
 /// here, because the node's response has one.
 fn next_step_hint(result: &str) -> Option<&'static str> {
     match result {
-        "conflict" => Some("nothing was changed; `redis-hive status` shows the state of the hive"),
+        "conflict" => Some("nothing was changed; `redis-hive status` shows the present state"),
         "unfit" => Some("nothing was changed; `redis-hive status` shows which copies are in sync"),
-        "failed" => Some("look at `redis-hive status`, `redis-hive explain` and the leader's log"),
+        "failed" => Some("look at `redis-hive status`, and at the logs of the sidecars"),
         _ => None,
     }
 }

@@ -128,7 +128,7 @@ async fn warn_of_differences(addr: &str, before: &Status) {
         }
         let codes = [Code::UsersDiffer, Code::SettingsStay].map(|code| code.entry().id);
         for it in status.diagnosis.iter().filter(|it| codes.contains(&it.code.as_str())) {
-            let text = format!("the old master reports: {}. To fix it, {}", it.text, it.advice);
+            let text = format!("the old master reports: {}. {}", it.text, it.advice);
             print_line(
                 &wrap_with_label("warning: ", 9, &sanitize(&text), DEFAULT_WIDTH).join("\n"),
             );

@@ -57,7 +57,7 @@ async fn check_redis(settings: &Arc<NodeSettings>) -> Result<String, String> {
     let mut redis = LocalRedis::new(settings.clone(), settings.cluster.read_access()?);
     let state = redis.read(settings.shards).await;
     if let Some(problem) = redis.check_login(&state).await {
-        return Err(format!("{problem}: {}", problem.code.entry().advice));
+        return Err(format!("{problem}. {}", settings.installation.explain(&problem).advice));
     }
     let resizing = match state {
         RedisState::Gone => return Err(format!("{}: check --redis", Wait::RedisGone)),

@@ -28,7 +28,7 @@ use crate::peers::{self, REPORT_LIFE, REPORT_PATH, ReportClient, Survey};
 use crate::report::Report;
 use crate::rules::misplaced_slots;
 use crate::settings::NodeSettings;
-use crate::status::{ClusterStatus, STATUS_PATH};
+use crate::status::{ClusterStatus, LocalKnowledge, STATUS_PATH};
 use crate::switchover::{self, PendingRequester, SWITCHOVER_PATH};
 
 /// No turn takes this long, because each of its steps has a time limit.
@@ -44,6 +44,7 @@ pub(crate) struct Published {
     /// The report for other sidecars. While a cluster forms, all of them request it in each turn.
     pub json: Option<String>,
     pub addresses: BTreeSet<IpAddr>,
+    pub local: LocalKnowledge,
     pub counters: Counters,
     pub volume: Option<VolumeStatus>,
 }
@@ -127,7 +128,9 @@ impl Router {
             return status.clone();
         }
         let survey = self.survey(published).await;
-        let status = ClusterStatus::new(&published.report, self.settings.nodes_per_shard, &survey);
+        let NodeSettings { nodes_per_shard, installation, .. } = &*self.settings;
+        let Published { report, local, .. } = published;
+        let status = ClusterStatus::new(report, *nodes_per_shard, &survey, local, installation);
         cached.insert((Instant::now(), status)).1.clone()
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use blake2::Blake2sMac256;
@@ -31,6 +32,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A closed node takes at least this long for each node in a round of requests to all of them.
 /// Otherwise the requests of a cluster that starts would grow with the square of its size.
 const ROUND_TIME_PER_NODE: Duration = Duration::from_millis(25);
+/// More than any cluster has. Members that are named after their containers change their names.
+const MAX_REMEMBERED_MEMBERS: usize = 1024;
 pub(crate) const REPORT_PATH: &str = "/node";
 
 /// The age of a report or a copy must include the time in which the machine was suspended.
@@ -60,7 +63,7 @@ pub enum FetchError {
     NoAnswer,
     #[error("has another secret: give all nodes the same --secret-file")]
     OtherSecret,
-    #[error("belongs to the cluster {0}")]
+    #[error("belongs to another cluster, named {0}")]
     OtherCluster(String),
     #[error("advertises the address {0}: correct its --advertise")]
     OtherAddress(IpAddr),
@@ -148,6 +151,8 @@ pub(crate) struct Peers {
     requests: JoinSet<(IpAddr, Result<Report, FetchError>)>,
     /// When all of them were last asked.
     round_at: Option<Duration>,
+    /// The machine on which each member last ran, also after its address is gone.
+    machines: Arc<BTreeMap<String, String>>,
 }
 
 #[derive(Default)]
@@ -165,7 +170,13 @@ struct Peer {
 
 impl Peers {
     pub fn new(client: ReportClient) -> Peers {
-        Peers { client, peers: BTreeMap::new(), requests: JoinSet::new(), round_at: None }
+        Peers {
+            client,
+            peers: BTreeMap::new(),
+            requests: JoinSet::new(),
+            round_at: None,
+            machines: Arc::default(),
+        }
     }
 
     /// Asks the members of this shard and one other address in turn, so that calm times cost the
@@ -234,9 +245,22 @@ impl Peers {
             );
             peer.error = Some(error.clone());
         }
+        if let Ok(Report { member, machine, .. }) = &result
+            && self.machines.get(member) != Some(machine)
+        {
+            let machines = Arc::make_mut(&mut self.machines);
+            if machines.len() >= MAX_REMEMBERED_MEMBERS {
+                machines.clear();
+            }
+            machines.insert(member.clone(), machine.clone());
+        }
         peer.is_pending = false;
         peer.shard = result.as_ref().map(|report| report.shard).ok().or(peer.shard);
         peer.report = peer.asked_at.zip(result.ok());
+    }
+
+    pub fn machines(&self) -> Arc<BTreeMap<String, String>> {
+        self.machines.clone()
     }
 
     pub fn secret_problem(&self) -> Option<Problem> {
@@ -282,6 +306,7 @@ mod tests {
             warning: None,
             notes: Vec::new(),
             problems: Vec::new(),
+            has_just_changed: false,
             master_change: None,
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");

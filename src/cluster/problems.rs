@@ -11,6 +11,15 @@ use crate::peers::{FetchError, Survey};
 use crate::report::{Report, Server};
 use crate::status::{ClusterStatus, NodeState, ShardStatus};
 
+/// The waits that every start and every resize has.
+const NORMAL_WAITS: [Code; 5] = [
+    Code::ClusterShortWait,
+    Code::ClusterReplicaBehind,
+    Code::ClusterWaitsForAll,
+    Code::ClusterResizeWaits,
+    Code::ClusterShardsDiffer,
+];
+
 /// What the problems are found in.
 pub(crate) struct Findings<'a> {
     pub status: &'a ClusterStatus,
@@ -28,16 +37,16 @@ pub(crate) fn reported_by(report: &Report, notes: bool) -> impl Iterator<Item = 
 }
 
 fn of_node(report: &Report, code: Code, text: &str) -> Problem {
-    let problem = Problem::with_text(code, format!("{}: {text}", report.member));
-    problem.with_pod(&report.member).with_nodes([report.ip])
+    let mut problem = Problem::with_text(code, format!("{}: {text}", report.member));
+    problem.is_in_progress = report.has_just_changed && NORMAL_WAITS.contains(&code);
+    problem.with_members([&report.member]).with_nodes([report.ip])
 }
 
 impl Findings<'_> {
     pub fn problems(&self) -> Vec<Problem> {
         let wanted_shards = self.status.wanted_shards;
         let mut problems = Vec::from_iter(self.missing_majority());
-        let shards = self.status.shards.iter();
-        let shards = shards.filter(|it| it.shard < wanted_shards || it.slots > 0);
+        let shards = self.status.shards.iter().filter(|it| self.is_needed(it));
         problems.extend(shards.flat_map(|shard| self.missing_copies(shard)));
         problems.extend(self.stuck_rollout());
         problems.extend(self.different_libraries());
@@ -50,7 +59,9 @@ impl Findings<'_> {
             if report.shards != wanted_shards {
                 let other =
                     Problem::new(Code::ClusterShardsDiffer, &[&report.shards, &wanted_shards]);
-                problems.push(of_node(report, other.code, &other));
+                let mut problem = of_node(report, other.code, &other);
+                problem.is_in_progress |= self.me.has_just_changed;
+                problems.push(problem);
             }
         }
         problems
@@ -66,6 +77,12 @@ impl Findings<'_> {
             | ClusterDataWithheld
             | ClusterFailover
             | ClusterMasterUnreachable => problem.with_nodes(self.addresses(shard)),
+            // The master reports this too, but the steps are for the replica in the message.
+            ClusterIncomparable => {
+                let mut names = self.reports.iter().map(|it| &*it.member);
+                let replica = names.find(|name| problem.contains(&format!("memory of {name} ")));
+                problem.with_members([replica.unwrap_or_default()])
+            }
             _ => problem,
         }
     }
@@ -91,20 +108,34 @@ impl Findings<'_> {
         shard.nodes.iter().all(|node| node.name.starts_with(&stem)).then(|| names.collect())
     }
 
+    /// The names of the members that a shard needs, and that do not answer.
+    pub fn missing_members(&self, shard: &ShardStatus) -> Vec<String> {
+        let names = self.member_names(shard).filter(|_| self.is_needed(shard));
+        let mut names = names.unwrap_or_default();
+        names.retain(|name| shard.nodes.iter().all(|node| node.name != *name));
+        names
+    }
+
+    fn is_needed(&self, shard: &ShardStatus) -> bool {
+        shard.shard < self.status.wanted_shards || shard.slots > 0
+    }
+
     fn missing_copies(&self, shard: &ShardStatus) -> Vec<Problem> {
         let (number, copies, wanted) = (shard.shard, shard.copies(), self.nodes_per_shard);
         let answering: BTreeSet<&String> = shard.nodes.iter().map(|node| &node.name).collect();
         let missing =
             |who: &str| Problem::new(Code::ClusterPodMissing, &[&number, &copies, &wanted, &who]);
+        let names = self.missing_members(shard);
         let mut problems = if copies >= wanted {
             Vec::new()
         } else if answering.len() >= wanted {
-            vec![Problem::new(Code::ClusterCopyMissing, &[&number, &copies, &wanted])]
-        } else if let Some(names) = self.member_names(shard) {
-            let names = names.iter().filter(|name| !answering.contains(name));
-            names.map(|name| missing(name).with_pod(name)).collect()
+            let idle = shard.nodes.iter().filter(|it| !it.is_in_service()).map(|it| &it.name);
+            let problem = Problem::new(Code::ClusterCopyMissing, &[&number, &copies, &wanted]);
+            vec![problem.with_members(idle)]
+        } else if names.is_empty() {
+            vec![missing("a member").with_members([""])]
         } else {
-            vec![missing("a member")]
+            names.iter().map(|name| missing(name).with_members([name])).collect()
         };
         // Nothing shows whether the pods were removed too early, or are down in the middle of a shrink.
         if number >= self.status.wanted_shards && answering.is_empty() {
@@ -130,7 +161,7 @@ impl Findings<'_> {
             stuck.extend(names);
         }
         (!stuck.is_empty() && (is_new || has_other_secret)).then(|| {
-            Problem::new(Code::ClusterRolloutStuck, &[&stuck.join(", ")]).with_pod(&stuck.join(" "))
+            Problem::new(Code::ClusterRolloutStuck, &[&stuck.join(", ")]).with_members(stuck)
         })
     }
 

@@ -48,6 +48,9 @@ pub struct Report {
     /// send nor read this.
     #[serde(default)]
     pub problems: Vec<ReportedProblem>,
+    /// For people: the sidecar has only just begun to wait, or to want this number of shards.
+    #[serde(default)]
+    pub has_just_changed: bool,
     /// When and why the master of the shard last changed.
     #[serde(default)]
     pub master_change: Option<MasterChange>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hive_discovery::DiscoverySettings;
 use hive_redis::client::{AccessSettings, Connector, Endpoint, RedisAccess};
 use hive_secrets::{SecretSource, read_small_file};
+use hive_status::advice::Installation;
 
 use crate::identity::{ClusterName, Shard};
 
@@ -49,6 +50,7 @@ pub(crate) fn connector(addr: SocketAddr, access: &RedisAccess) -> Connector {
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
     pub cluster: ClusterSettings,
+    pub installation: Installation,
     pub member: String,
     /// Empty if the machine is not known.
     pub machine: String,

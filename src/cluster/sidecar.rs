@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
-use hive_discovery::Discovery;
+use hive_discovery::{Discovery, LookupOutcome, ServiceState};
 use hive_redis::UserSync;
 use hive_redis::client::RedisConnection;
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
@@ -26,6 +26,7 @@ use crate::peers::{self, Peers, ReportClient, boot_time};
 use crate::report::{REPORT_VERSION, RedisState, Refusal, Report};
 use crate::rules::{Action, ClaimReason, Decision, Wait};
 use crate::settings::{NodeSettings, read_shards_file};
+use crate::status::LocalKnowledge;
 
 /// A stopping node that is no longer needed stays until it has redirected no client for this long.
 /// Lettuce and Redisson keep sending commands to the old master until their next refresh, and those
@@ -35,6 +36,9 @@ const REDIRECT_TIME: Duration = Duration::from_secs(2);
 const MAX_REDIRECT_TIME: Duration = Duration::from_secs(20);
 /// How often the cause of a wait is looked for, which costs a login at the master.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(2);
+/// A wait of a start or a resize is shown as a problem only after this time. Kubernetes can need
+/// that much time to deliver a new number of shards to every pod.
+const NORMAL_WAIT: Duration = Duration::from_secs(120);
 /// A Redis that ends may close its connections before its ports, and would then count as silent.
 const EXIT_TIME: Duration = Duration::from_millis(10);
 
@@ -97,6 +101,8 @@ struct Sidecar {
     last_decision: Decision,
     /// When the cause of the present wait was last looked for, and the result.
     cause_of_wait: (Instant, Option<Problem>),
+    /// Since when the sidecar has waited or not, and has wanted this number of shards.
+    last_change: (Instant, (bool, Shard)),
     /// The warnings of the last turn.
     logged: Vec<Problem>,
     last_data_loss: Option<Problem>,
@@ -146,6 +152,7 @@ impl Sidecar {
             counters: Counters::default(),
             last_decision: Decision { ask_everyone: true, ..Decision::default() },
             cause_of_wait: (Instant::now(), None),
+            last_change: (Instant::now(), (false, settings.shards)),
             logged: Vec::new(),
             last_data_loss: None,
             settings,
@@ -190,13 +197,17 @@ impl Sidecar {
     async fn turn(&mut self) -> Report {
         let me = self.read_report().await;
         let services = self.discovery.service_states();
+        let is_answered = |it: &ServiceState| matches!(it.outcome, Some(LookupOutcome::Complete));
+        let dns_fails = !services.iter().all(is_answered);
         if services.iter().any(|service| !service.addresses.is_empty()) {
             self.listed = peers::listed(&self.settings.cluster, services);
         }
         let addresses = self.listed.iter().copied().chain(peers::known_to(&me)).collect();
         let (counters, volume) = (self.counters, self.redis.volume().and_then(LocalVolume::status));
         let (at, json) = (boot_time(), serde_json::to_string(&me).ok());
-        let published = Published { at, report: me, json, addresses, counters, volume };
+        let is_without_dns = dns_fails && self.listed.is_empty();
+        let local = LocalKnowledge { machines: self.peers.machines(), is_without_dns };
+        let published = Published { at, report: me, json, addresses, local, counters, volume };
         let published = Arc::new(published);
         self.publisher.send_replace(Some(published.clone()));
         let Published { report: me, addresses, .. } = &*published;
@@ -227,6 +238,10 @@ impl Sidecar {
         }
         self.redis.read_volume(&mut redis).await;
         self.redis.renew_election_timer(&mut redis).await;
+        let state = (self.last_decision.wait.is_some(), shards);
+        if state != self.last_change.1 {
+            self.last_change = (Instant::now(), state);
+        }
         let mut report = Report {
             version: REPORT_VERSION,
             cluster: self.settings.cluster.name.as_str().to_owned(),
@@ -241,6 +256,7 @@ impl Sidecar {
             warning: None,
             notes: Vec::new(),
             problems: Vec::new(),
+            has_just_changed: self.last_change.0.elapsed() < NORMAL_WAIT,
             master_change: None,
         };
         report.master_change = self.master_changes.update(&report, &self.peers.reports());

@@ -1,10 +1,13 @@
 //! The state of the whole cluster for people, made from the reports of all sidecars.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use hive_status::Diagnosis;
+use hive_status::advice::{Installation, KnownNode};
+use hive_status::node_names::NodeNames;
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +22,15 @@ use crate::slots::{SLOT_COUNT, Slots};
 use crate::table::Node;
 
 pub const STATUS_PATH: &str = "/status";
+
+/// What the sidecar that is asked knows besides the reports.
+#[derive(Clone, Debug, Default)]
+pub struct LocalKnowledge {
+    /// The machine on which each member last ran.
+    pub machines: Arc<BTreeMap<String, String>>,
+    /// DNS has failed ever since this sidecar started.
+    pub is_without_dns: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
@@ -50,6 +62,9 @@ pub struct ShardStatus {
     #[serde(default)]
     pub master_change: Option<MasterChange>,
     pub nodes: Vec<NodeStatus>,
+    /// The members that do not answer, as far as their names are known.
+    #[serde(default)]
+    pub missing: Vec<NodeNames>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +97,7 @@ impl fmt::Display for NodeState {
 }
 
 impl NodeStatus {
-    fn is_in_service(&self) -> bool {
+    pub(crate) fn is_in_service(&self) -> bool {
         matches!(self.state, NodeState::Master | NodeState::Replica)
     }
 
@@ -106,6 +121,11 @@ impl NodeStatus {
     }
 }
 
+fn node_names(member: &str, machine: Option<&String>) -> NodeNames {
+    let machine = machine.cloned().unwrap_or_default();
+    NodeNames { member: member.to_owned(), pod: String::new(), machine }
+}
+
 impl ShardStatus {
     pub fn master(&self) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| node.state == NodeState::Master)
@@ -121,11 +141,18 @@ impl ClusterStatus {
     pub fn from_reports(me: &Report, nodes_per_shard: usize, others: &[&Report]) -> ClusterStatus {
         let mut survey: Survey = known_to(me).map(|ip| (ip, Err(FetchError::NoAnswer))).collect();
         survey.extend(others.iter().chain([&me]).map(|it| (it.ip, Ok((*it).clone()))));
-        ClusterStatus::new(me, nodes_per_shard, &survey)
+        let (local, installation) = Default::default();
+        ClusterStatus::new(me, nodes_per_shard, &survey, &local, &installation)
     }
 
     /// `survey` includes the report `me`.
-    pub fn new(me: &Report, nodes_per_shard: usize, survey: &Survey) -> ClusterStatus {
+    pub fn new(
+        me: &Report,
+        nodes_per_shard: usize,
+        survey: &Survey,
+        local: &LocalKnowledge,
+        installation: &Installation,
+    ) -> ClusterStatus {
         let mut reports: Vec<&Report> = survey.values().flatten().collect();
         reports.sort_by_key(|report| &report.member);
         let servers = || reports.iter().filter_map(|report| report.server());
@@ -166,6 +193,7 @@ impl ClusterStatus {
                 .filter(|it| it.shard == shard)
                 .map(|it| NodeStatus::new(it))
                 .collect(),
+            missing: Vec::new(),
         };
         let misplaced: Vec<Slots> =
             servers().map(|it| misplaced_slots(&it.table, me.shards)).collect();
@@ -180,16 +208,42 @@ impl ClusterStatus {
             diagnosis: Vec::new(),
         };
         let findings = Findings { status: &status, me, nodes_per_shard, reports: &reports, survey };
+        if local.is_without_dns && reports.len() == 1 {
+            // The other nodes may be healthy, so nothing is claimed about them.
+            let problem = Problem::new(Code::ClusterDnsFails, &[&me.member]);
+            status.diagnosis = vec![installation.explain(&problem)];
+            status.problems = vec![problem.into()];
+            return status;
+        }
         let problems = sort_by_cause(findings.problems());
+        let missing: Vec<_> = status.shards.iter().map(|it| findings.missing_members(it)).collect();
+        for (shard, members) in status.shards.iter_mut().zip(missing) {
+            let names = |member: &String| node_names(member, local.machines.get(member));
+            shard.missing = members.iter().map(names).collect();
+        }
         let is_resizing =
             reports.iter().any(|it| it.server().is_some() && Configuration::of(it).is_none());
         let notes = reports.iter().flat_map(|report| reported_by(report, true));
         let machines = status.find_fatal_machines(nodes_per_shard, is_resizing);
         let warnings = sort_by_cause(notes.chain(machines).collect());
-        status.problems = problems.iter().map(|it| it.problem.to_string()).collect();
-        status.warnings = warnings.iter().map(|it| it.problem.to_string()).collect();
-        status.diagnosis = problems.iter().chain(&warnings).map(Diagnosis::from).collect();
+        let known = status.known_nodes();
+        let all = problems.iter().chain(&warnings);
+        status.diagnosis = all.map(|it| installation.diagnose(it, &known)).collect();
+        status.problems = status.diagnosis.iter().map(|it| it.text.clone()).collect();
+        status.warnings = status.problems.split_off(problems.len());
         status
+    }
+
+    fn known_nodes(&self) -> Vec<KnownNode> {
+        let answering =
+            self.nodes().map(|it| (Some(it.address), node_names(&it.name, Some(&it.machine))));
+        let missing = self.shards.iter().flat_map(|it| &it.missing).map(|it| (None, it.clone()));
+        answering.chain(missing).map(|(ip, names)| KnownNode { ip, names }).collect()
+    }
+
+    /// Whether the sidecar that was asked has not found any other, so that it knows only itself.
+    fn is_without_dns(&self) -> bool {
+        self.diagnosis.iter().any(|it| it.code == Code::ClusterDnsFails.entry().id)
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
@@ -219,9 +273,17 @@ impl ClusterStatus {
                      would be left"
                 )
             } else {
-                format!("shard {}: it has all its copies", shards.iter().find(is_alone)?.shard)
+                format!(
+                    "shard {}: all servers of that shard run there",
+                    shards.iter().find(is_alone)?.shard
+                )
             };
-            Some(Problem::new(Code::ClusterSameMachine, &[&machine, &reason]))
+            let problem = Problem::new(Code::ClusterSameMachine, &[&machine, &reason]);
+            let shard = shards
+                .iter()
+                .find(is_alone)
+                .or_else(|| shards.iter().find(|it| it.master().is_some_and(is_there)))?;
+            Some(problem.with_members([&shard.nodes.iter().find(|it| is_there(it))?.name]))
         };
         machines
             .into_iter()
@@ -275,12 +337,18 @@ impl ClusterStatus {
     pub fn headline(&self) -> String {
         match SLOT_COUNT.saturating_sub(self.writable_slots) {
             0 => format!("{}: all {SLOT_COUNT} slots take writes", self.name),
+            _ if self.is_without_dns() => {
+                format!("{}: the state of the cluster is not known here", self.name)
+            }
             down => format!("{}: {down} of {SLOT_COUNT} slots take NO writes", self.name),
         }
     }
 
     /// The lines of the status without its problems and warnings. The headline is the first.
     pub fn overview(&self) -> Vec<String> {
+        if self.is_without_dns() {
+            return vec![self.headline()];
+        }
         let rows = self.rows();
         let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
         let table = rows.iter().map(|row| {
@@ -301,8 +369,8 @@ impl ClusterStatus {
             .then(|| format!("resize to {shards} shards: {misplaced} slots still have to move"));
         let drained =
             self.shards.iter().filter(|it| self.find_removal_obstacle(it.shard).is_none());
-        let drained =
-            drained.map(|it| format!("shard {} has no slots: remove its nodes", it.shard));
+        let drained = drained
+            .map(|it| format!("shard {} has no slots: you can remove the shard now", it.shard));
         resize.into_iter().chain(drained).collect()
     }
 
@@ -311,8 +379,9 @@ impl ClusterStatus {
         let row = |shard: &ShardStatus| {
             let master = shard.master();
             let others = shard.nodes.iter().filter(|node| Some(*node) != master);
-            let others: Vec<String> =
-                others.map(|node| format!("{} ({})", node.name, node.state)).collect();
+            let others = others.map(|node| format!("{} ({})", node.name, node.state));
+            let missing = shard.missing.iter().map(|it| format!("{} (missing)", it.member));
+            let others: Vec<String> = others.chain(missing).collect();
             let writes = match (shard.slots, shard.writable_slots) {
                 (0, _) => "-",
                 (_, 0) => "NO",
@@ -380,6 +449,7 @@ mod tests {
                     ranges: vec![(0, 0)],
                     master_change: None,
                     nodes,
+                    missing: Vec::new(),
                 }],
                 problems: Vec::new(),
                 warnings: Vec::new(),

@@ -188,9 +188,14 @@ pub struct Flags {
     #[arg(long, env = "HIVE_MEMBER_NAME", value_name = "NAME")]
     pub member_name: Option<String>,
 
-    /// Name of this sidecar's pod, which status output shows beside its address
+    /// Name of this sidecar's pod, which status output shows beside its address. With this flag,
+    /// status suggests commands for Kubernetes
     #[arg(long, env = "HIVE_POD_NAME", value_name = "NAME")]
     pub pod_name: Option<String>,
+
+    /// Kubernetes namespace of this sidecar's pod, for the kubectl commands that status suggests
+    #[arg(long, env = "HIVE_NAMESPACE", value_name = "NAME")]
+    pub namespace: Option<String>,
 
     /// Name of the Kubernetes node or host on which this sidecar runs, for status output
     #[arg(long, env = "HIVE_MACHINE_NAME", value_name = "NAME")]

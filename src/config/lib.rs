@@ -107,6 +107,8 @@ pub struct Config {
     pub member_name: String,
     /// `--pod-name` and `--machine-name`, which are displayed beside the address of the node.
     pub place: Place,
+    /// `--namespace`; may be empty.
+    pub namespace: String,
     /// The nodes that count for the quorum, sorted by name. If the list is empty, every node that
     /// is found counts.
     pub members: Vec<Member>,
@@ -216,7 +218,15 @@ impl Config {
             priority: reader.number("--priority", &flags.priority, 0..=1_000_000),
             quorum: reader.number("--quorum", &flags.quorum, 1..=1001),
             member_name: parse_member_name(&mut reader, flags, outside),
-            place: parse_place(&mut reader, flags),
+            place: Place {
+                pod: parse_place_name(&mut reader, "--pod-name", flags.pod_name.as_ref()),
+                machine: parse_place_name(
+                    &mut reader,
+                    "--machine-name",
+                    flags.machine_name.as_ref(),
+                ),
+            },
+            namespace: parse_place_name(&mut reader, "--namespace", flags.namespace.as_ref()),
             members: parse_members(&mut reader, flags),
             min_replicas: reader.number(
                 "--min-replicas-to-write",
@@ -527,22 +537,17 @@ fn parse_member_name(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outsi
     name.to_ascii_lowercase()
 }
 
-fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
-    let mut name = |flag, value: &Option<String>| {
-        let name = reader.optional(flag, value.as_ref()).unwrap_or_default().to_owned();
-        if name.len() > MAX_KUBERNETES_NAME_LEN || !name.chars().all(is_name_char) {
-            let rules = "letters, digits, dots, dashes or underscores";
-            reader.add_error(
-                flag,
-                format!("'{name}': give at most {MAX_KUBERNETES_NAME_LEN} {rules}"),
-            );
-        }
-        name
-    };
-    Place {
-        pod: name("--pod-name", &flags.pod_name),
-        machine: name("--machine-name", &flags.machine_name),
+fn parse_place_name(
+    reader: &mut FlagReader<'_>,
+    flag: &'static str,
+    value: Option<&String>,
+) -> String {
+    let name = reader.optional(flag, value).unwrap_or_default().to_owned();
+    if name.len() > MAX_KUBERNETES_NAME_LEN || !name.chars().all(is_name_char) {
+        let rules = "letters, digits, dots, dashes or underscores";
+        reader.add_error(flag, format!("'{name}': give at most {MAX_KUBERNETES_NAME_LEN} {rules}"));
     }
+    name
 }
 
 /// Parses `--members`, and sorts the list by name, as the election expects it.

@@ -177,7 +177,7 @@ impl core::fmt::Display for CopyShortage {
         let CopyShortage { counting, needed, total } = self;
         write!(
             f,
-            "the copies of {counting} members are in reach, --sync-replicas needs {needed} of {total}"
+            "it needs {needed} of the {total} Redis servers with their data intact, and has {counting}"
         )
     }
 }

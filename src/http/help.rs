@@ -24,11 +24,15 @@ macro_rules! pages {
 }
 
 pages! {
+    "cluster/backup.md" "cluster/install.md" "cluster/maintenance.md"
+    "cluster/migrate.md" "cluster/overview.md" "cluster/resize.md"
+    "cluster/tls.md" "cluster/troubleshooting.md" "cluster/upgrade.md"
     "connect/clients.md" "connect/tls.md" "connect/users.md" "operate/backup.md"
     "operate/maintenance.md" "operate/migrate.md" "operate/restore.md" "operate/rotation.md"
     "operate/standby.md" "operate/troubleshooting.md" "operate/upgrade.md" "operate/volumes.md"
     "reference/data-transfers.md" "reference/guarantees.md" "reference/redis.md" "runbook.md"
-    "operate/cluster.md" "operate/volumes-kubernetes.md" "reference/cluster.md"
+    "reference/cluster.md" "reference/import-failures.md" "reference/upgrades.md"
+    "reference/volumes.md" "operate/cluster.md" "operate/volumes-kubernetes.md"
     "start/install.md" "start/modes.md" "start/production.md" "start/should-i-use-it.md"
 }
 
@@ -57,9 +61,9 @@ impl Help {
     }
 
     fn of_problem(entry: &ProblemInfo) -> Help {
-        let ProblemInfo { template, meaning, advice, docs_link, .. } = entry;
+        let ProblemInfo { code, template, docs_link, .. } = entry;
         let template = template.replace("{}", "...");
-        let mut markdown = format!("{template}\n\nMeaning: {meaning}.\n\nWhat to do: {advice}.\n");
+        let mut markdown = format!("{template}\n\n{}", code.explanation());
         let (page, anchor) = docs_link.split_once('#').unwrap_or((docs_link, ""));
         if let Some(section) = find_page(page).and_then(|(_, text)| section(text, anchor)) {
             markdown += &format!("\nFrom docs/{docs_link}:\n\n{section}");

@@ -328,11 +328,8 @@ mod tests {
             code: "paused".to_owned(),
             level: "risk".to_owned(),
             text: String::new(),
-            means: String::new(),
-            advice: String::new(),
-            manual: None,
-            cause: None,
             nodes: Vec::new(),
+            ..Diagnosis::default()
         }];
         status
     }

@@ -37,6 +37,7 @@ mod status_snapshot;
 use event_loop::Node;
 use hive_config::Config;
 pub(crate) use start::{discovery_settings, redis_access};
+pub(crate) use status::installation;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Runs a node until SIGTERM or SIGINT. A second signal ends it at once.

@@ -89,11 +89,8 @@ mod tests {
                 code: "peer-unreachable".into(),
                 level: "risk".into(),
                 text: format!("{hosts:?}"),
-                means: String::new(),
-                advice: String::new(),
-                manual: None,
-                cause: None,
                 nodes: hosts.iter().map(|host| IpAddr::from([127, 0, 0, *host])).collect(),
+                ..Diagnosis::default()
             });
             log.update(problem.as_slice(), start + Duration::from_millis(*ms));
         }

@@ -2,7 +2,7 @@
 //! its Redis, and with `hive_status::hive_problems` those of the whole hive.
 //!
 //! A problem of this node travels as a flag in its heartbeats ([`NodeProblems`]), so that every node
-//! can name the affected nodes. The texts and causes of the problems are in `hive_status::problem`.
+//! can name the affected nodes. The texts and causes of the problems are in `hive_status`.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

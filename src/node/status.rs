@@ -1,19 +1,21 @@
 //! Builds the answer of `/status` from a snapshot of the node.
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, Incarnation, NodeId, NodeProblems, NodeRole, PeerState,
-    RedisAddr, RedisRole, Route, StopObstacle,
+    Place, RedisAddr, RedisRole, Route, StopObstacle,
 };
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
+use hive_status::advice::{Installation, KnownNode, Platform};
 use hive_status::hive_problems::is_stopping;
 use hive_status::node_names::{NodeDirectory, NodeNames};
-use hive_status::problem::{Code, sort_by_cause};
+use hive_status::problem::{Code, DiagnosedProblem, sort_by_cause};
 use hive_status::{
     Diagnosis, DiskStatus, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
     ReadEndpointStatus, Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
@@ -39,6 +41,9 @@ pub(super) struct StatusBuilder {
     pub names: NodeNames,
     /// The names in `--members`.
     members: Vec<String>,
+    /// Where each of them last ran. The election forgets a node that DNS no longer lists.
+    last_seen: BTreeMap<String, KnownNode>,
+    installation: Installation,
     priority: u32,
     sync_reads: bool,
     /// The address at which other nodes reach the local Redis; `None` for a witness.
@@ -63,17 +68,16 @@ impl StatusBuilder {
         hive_name: String,
         config: &Config,
     ) -> StatusBuilder {
+        let installation = installation(config, Some(me.ip));
         StatusBuilder {
             me,
             incarnation,
             hive_name,
             uses_dns: !config.services.is_empty(),
             quorum: config.quorum,
-            names: NodeNames {
-                member: config.member_name.clone(),
-                pod: config.place.pod.clone(),
-                machine: config.place.machine.clone(),
-            },
+            names: installation.me.names.clone(),
+            installation,
+            last_seen: BTreeMap::new(),
             members: config.members.iter().map(|member| member.name.clone()).collect(),
             priority: config.priority,
             sync_reads: config.sync_reads,
@@ -120,12 +124,14 @@ impl StatusBuilder {
             lease_ms: None,
             members: None,
             sync: None,
+            mode: None,
             route: RouteKind::Hold,
             last_outage: None,
             stop: None,
             expected_replicas: 0,
             redis: RedisStatus { addr: self.redis, ..RedisStatus::default() },
             peers: Vec::new(),
+            missing: Vec::new(),
             proxy: ProxyStatus::default(),
             dns: None,
             problems: Vec::new(),
@@ -152,6 +158,7 @@ impl StatusBuilder {
         let own_problems = self.detector.own_problems(&snapshot);
         let problems = sort_by_cause(self.detector.all_problems(&snapshot, own_problems));
         let names: Vec<_> = view.peers.iter().map(|it| (it.node.ip, peer_names(it))).collect();
+        let known = self.known_nodes(view);
         let others = names.iter().map(|(ip, names)| (*ip, names));
         let directory = NodeDirectory::new(others.chain([(self.me.ip, &self.names)]));
         let stop = Some(stop_advice(&snapshot, self.me, &directory));
@@ -162,10 +169,8 @@ impl StatusBuilder {
         let peers: Vec<_> = peers.collect();
         let diagnosis: Vec<_> = problems
             .iter()
-            .map(|it| Diagnosis {
-                text: directory.insert_names(&it.problem),
-                ..Diagnosis::from(it)
-            })
+            .map(|it| self.installation.diagnose(it, &known))
+            .map(|it| Diagnosis { text: directory.insert_names(&it.text), ..it })
             .collect();
         let memory = memory_status(&snapshot.redis, self.memory_limit);
         let redis = RedisStatus { addr: self.redis, memory, ..local_redis_status(view) };
@@ -225,6 +230,7 @@ impl StatusBuilder {
             restore_from: snapshot.dataset.initial_restore,
             standby: snapshot.dataset.standby,
             redis,
+            missing: self.missing_members(&problems, &peers),
             peers,
             proxy: proxy_status(&snapshot.write_counters, snapshot.reads),
             dns: self.uses_dns.then(|| dns_status(&snapshot.dns)),
@@ -237,9 +243,40 @@ impl StatusBuilder {
             },
             ..self.initial_status()
         };
+        status.mode = status.find_mode();
         self.track_outages(&mut status);
         self.problem_log.update(&status.diagnosis, Instant::now());
         (status, own_problems)
+    }
+
+    /// The peers, those heard last first, and then the members as they were last seen.
+    fn known_nodes(&mut self, view: &ElectionStatus) -> Vec<KnownNode> {
+        let mut peers: Vec<&PeerState> = view.peers.iter().collect();
+        peers.sort_by_key(|peer| peer.silent_for);
+        let known =
+            |peer: &PeerState| KnownNode { ip: Some(peer.node.ip), names: peer_names(peer) };
+        let members =
+            peers.iter().filter(|it| it.heard && self.members.contains(&it.membership.name));
+        self.last_seen.extend(members.map(|peer| (peer.membership.name.clone(), known(peer))));
+        peers.into_iter().map(known).chain(self.last_seen.values().cloned()).collect()
+    }
+
+    /// The missing members that are not among the listed peers, so that each keeps its row.
+    fn missing_members(
+        &self,
+        problems: &[DiagnosedProblem],
+        peers: &[PeerStatus],
+    ) -> Vec<NodeNames> {
+        let has_row = |name: &String| {
+            *name == self.names.member
+                || peers.iter().any(|it| it.names.member == *name && (it.listed || it.reachable))
+        };
+        let names = |member: &String| match self.last_seen.get(member) {
+            Some(known) => known.names.clone(),
+            None => NodeNames { member: member.clone(), ..NodeNames::default() },
+        };
+        let missing = problems.iter().filter(|it| it.problem.code == Code::MemberMissing);
+        missing.flat_map(|it| &it.problem.members).filter(|it| !has_row(it)).map(names).collect()
     }
 
     fn track_outages(&mut self, status: &mut Status) {
@@ -253,6 +290,31 @@ impl StatusBuilder {
         if let Some(sync) = &mut status.sync {
             sync.last_wait = last_wait;
         }
+    }
+}
+
+/// Where this process runs, for the commands in the advice. Only in a container is a sidecar the
+/// first process.
+pub(crate) fn installation(config: &Config, ip: Option<IpAddr>) -> Installation {
+    let Place { pod, machine } = config.place.clone();
+    let first_process = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
+    let platform = match first_process.trim_end() {
+        _ if !pod.is_empty() => Platform::Kubernetes,
+        "redis-hive" => Platform::Compose,
+        _ => Platform::Systemd,
+    };
+    let tls_options = config.redis_tls.as_ref().map(|tls| {
+        let pair = tls.pair.as_ref();
+        let pair =
+            pair.map(|(cert, key)| format!(" --cert {} --key {}", cert.display(), key.display()));
+        format!(" --tls --cacert {}{}", tls.ca.display(), pair.unwrap_or_default())
+    });
+    Installation {
+        platform,
+        namespace: config.namespace.clone(),
+        me: KnownNode { ip, names: NodeNames { member: config.member_name.clone(), pod, machine } },
+        data_dir: config.data_dir.iter().map(|dir| dir.display().to_string()).collect(),
+        tls_options: tls_options.unwrap_or_default(),
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
         let with_keys = disks.iter().filter(|(_, it)| !has_record && it.info.keys > 0).count();
         let reason = match (view.wait_reason.kind, with_keys) {
             (WaitKind::Disks, 1..) => &view.wait_reason.text,
-            (_, 2..) if is_complete => "several volumes have data but no record of its age",
+            (_, 2..) if is_complete => "several volumes have data of unknown age",
             _ => return None,
         };
         return Some(Problem::new(Code::DisksUnranked, &[&reason, &contents]));
@@ -39,11 +39,13 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
     if let Some(left) = view.volume.as_ref().and_then(|volume| volume.starts_in) {
         let time = match left.as_secs() {
             0 if disks.iter().any(|(_, it)| it.info.loading) => {
-                "as soon as the disks in reach are loaded".to_owned()
+                "as soon as the available volumes are loaded".to_owned()
             }
             seconds => format!("in {seconds} s"),
         };
-        return Some(Problem::new(Code::StartsSoon, &[&time, &members, &contents]));
+        return Some(
+            Problem::new(Code::StartsSoon, &[&time, &members, &contents]).with_members(missing),
+        );
     }
     // If the records proved that these disks have every acknowledged write, the hive would start by
     // itself. The settings prove nothing: the writes may have been made under other ones.
@@ -53,11 +55,12 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
         Some((name, _, stored)) if stored.was_master => {
             format!("only the writes of a master that has replaced {name}, if there was one")
         }
-        Some((name, ..)) => format!(
-            "the writes that {name} had not stored, and those of any later master: its master is missing"
-        ),
+        Some((name, ..)) => {
+            format!("all writes that had not reached {name}, the best available replica")
+        }
     };
-    Some(Problem::new(Code::WaitsForDisks, &[&members, &contents, &arguments, &loss]))
+    let problem = Problem::new(Code::WaitsForDisks, &[&members, &contents, &arguments, &loss]);
+    Some(problem.with_members(missing))
 }
 
 /// Reports that a quorum with a running copy accepts no writes, because too few of its copies count
@@ -82,10 +85,12 @@ pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> 
     };
     let effect = match &*uncounted {
         "" => String::new(),
-        nodes => format!(". Until then the copy of {nodes} confirms no write, even in sync"),
+        nodes => format!(". It does not count {nodes}, which is new or has restarted"),
     };
-    (stops_writes && !missing.is_empty() && members.counted >= view.quorum as usize)
-        .then(|| Problem::new(Code::WaitsForMembers, &[&missing.join(" and "), obstacle, &effect]))
+    (stops_writes && !missing.is_empty() && members.counted >= view.quorum as usize).then(|| {
+        Problem::new(Code::WaitsForMembers, &[&missing.join(" and "), obstacle, &effect])
+            .with_members(missing)
+    })
 }
 
 fn describe_disk(name: &str, copy: &DataCopy) -> String {
@@ -98,12 +103,12 @@ fn describe_disk(name: &str, copy: &DataCopy) -> String {
         Some(stored) => {
             let role = if stored.was_master { "the master" } else { "a replica" };
             format!(
-                "{name} has {keys}, up to offset {} as {role} in epoch {}",
-                copy.offset, stored.epoch
+                "{name} has {keys} and was {role} (election {}, offset {})",
+                stored.epoch, copy.offset
             )
         }
         None if copy.info.keys == 0 && !copy.info.loading => format!("{name} is empty"),
-        None => format!("{name} has {keys} without a record"),
+        None => format!("{name} has {keys} of unknown age"),
     }
 }
 
@@ -150,10 +155,10 @@ mod tests {
     fn the_missing_member_the_disks_and_the_loss_are_named() {
         assert_eq!(
             sentence(|_| {}),
-            "the hive waits for the disk of n3, which may have the newest data. In reach: n1 has 7 keys, \
-             up to offset 900 as a replica in epoch 4; n2 has 7 keys, up to offset 950 as a replica in \
-             epoch 4. `redis-hive start-without n3` would lose the writes that n2 had not stored, and \
-             those of any later master: its master is missing"
+            "the hive waits for the volume of n3, which may have the newest data. Available \
+             volumes: n1 has 7 keys and was a replica (election 4, offset 900); n2 has 7 keys and \
+             was a replica (election 4, offset 950). `redis-hive start-without n3` would lose all \
+             writes that had not reached n2, the best available replica"
         );
         let with_master = sentence(|it| it.copy = stored(1, 950, true));
         assert!(
@@ -165,7 +170,7 @@ mod tests {
     #[test]
     fn an_empty_disk_is_named() {
         let one_empty = sentence(|it| empty(&mut it.copy));
-        assert!(one_empty.contains("n1 is empty") && one_empty.contains("would lose the writes"));
+        assert!(one_empty.contains("n1 is empty") && one_empty.contains("would lose all writes"));
         let both_empty = |it: &mut ElectionStatus| {
             empty(&mut it.copy);
             empty(&mut it.peers[0].copy);
@@ -179,14 +184,14 @@ mod tests {
             view.volume.iter_mut().for_each(|it| it.starts_in = Some(Duration::from_secs(seconds)));
         }
         let text = sentence(|it| starts_in(it, 12));
-        let start = "the hive starts by itself in 12 s, without the disk of n3. In reach: n1 has 7";
+        let start = "the hive starts by itself in 12 s, without the volume of n3. Available volumes: n1 has 7";
         assert!(text.starts_with(start) && !text.contains("start-without"), "{text}");
         assert!(sentence(|it| starts_in(it, 0)).contains("by itself in 0 s"));
         let loads = |it: &mut ElectionStatus| {
             starts_in(it, 0);
             it.peers[0].copy.iter_mut().for_each(|copy| copy.info.loading = true);
         };
-        assert!(sentence(loads).contains("as soon as the disks in reach are loaded"));
+        assert!(sentence(loads).contains("as soon as the available volumes are loaded"));
     }
 
     /// n1 has the master, n2 is in sync but does not count, and n3 is missing.
@@ -212,10 +217,9 @@ mod tests {
 
     #[test]
     fn a_copy_that_does_not_count_is_named_with_the_member_that_it_waits_for() {
-        let start = "the hive cannot begin a new epoch without n3: the copies of 1 members are in \
-                     reach, --sync-replicas needs 2 of 3";
-        let whole =
-            format!("{start}. Until then the copy of 10.0.0.2 confirms no write, even in sync");
+        let start = "the hive waits for n3: it needs 2 of the 3 Redis servers with their data \
+                     intact, and has 1";
+        let whole = format!("{start}. It does not count 10.0.0.2, which is new or has restarted");
         assert_eq!(members_sentence(|_| {}), whole);
         assert_eq!(members_sentence(|it| it.leadership = None), whole);
         // Nodes of old releases, and their records, make every epoch wait for all members.

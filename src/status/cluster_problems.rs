@@ -1,7 +1,7 @@
 //! The problems of a Redis Cluster. Its own rows follow those of a hive in one table.
 //!
 //! Where several waits of the rules share a code, the message here sums them up, and `status` shows
-//! the text of the wait. In the advice, `POD` stands for the pod that has the problem.
+//! the text of the wait.
 
 use crate::problem::Code;
 
@@ -39,65 +39,94 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
 
     // Outages: some slots take no writes.
 
+    ClusterDnsFails "cluster-dns-fails" Outage
+        says "{} cannot find the other sidecars, because DNS does not answer"
+        means "This sidecar finds the other pods through DNS, so it knows nothing about them yet. They may well be serving clients normally. No data is at risk, and this pod joins them as soon as DNS works."
+        advice [REPAIR_DNS]
+        see "cluster/troubleshooting.md#dns-is-down";
     ClusterRolloutStuck "cluster-rollout-stuck" Outage
-        says "only the highest pod of each shard works, and waits for {}: a rollout may be stuck"
-        means "Kubernetes replaces the highest pod of each shard first, and waits until it is ready. That pod waits for the other pods of its shard, so a corrected value never reaches them. While a new cluster starts, this is normal for a minute"
-        advice "run `kubectl get pods -L controller-revision-hash`. If the pods in the message have the same revision as the others, find out with `kubectl describe pod` why they are down. If they have an older revision, they must be replaced. Pods that serve clients and have no volumes would lose their data, so in that case run `helm rollback` instead. To replace them, run `kubectl delete pod POD`"
-        see "operate/cluster.md#a-rollout-that-does-not-finish";
+        says "a rollout may be stuck: the highest-numbered pod of each shard waits for {}"
+        means "In a rollout, Kubernetes replaces the highest-numbered pod of each shard first, and continues when that pod is ready. But the pod cannot become ready while the other pods of its shard are broken, so they are never replaced. While a new cluster starts, this is normal for a minute."
+        advice ["[kubernetes] Compare the revisions of the pods. If all pods of a shard have the same revision, no rollout is stuck, so only find out why {pod} is down:",
+            "$ {kubectl} get pods -L controller-revision-hash",
+            "$ {describe}",
+            "[kubernetes] If the revisions differ, and the cluster holds data but has no volumes, undo the upgrade with `helm rollback`. Delete no pod, because that would destroy its data.",
+            "[kubernetes] If the revisions differ, and the cluster has volumes or is still empty, replace the remaining pods by hand:",
+            "$ {kubectl} delete pod {members}",
+            "[elsewhere] Start the missing pods, with the same settings as the others."]
+        see "cluster/troubleshooting.md#a-rollout-that-does-not-finish";
     ClusterShardRemoved "cluster-shard-removed" Outage
-        says "shard {} still has {} slots, but no nodes: start them (drainingShards) until the slots have moved"
-        means "the pods of this shard are down, or were removed before its slots had moved, so clients cannot use the keys in these slots"
-        advice "do not delete the PersistentVolumeClaims of this shard. If `kubectl get pods` does not list its pods, raise the chart value `drainingShards` until they exist again, and lower it when `redis-hive status` says that the shard has no slots"
-        see "operate/cluster.md#resize";
+        says "shard {} still has {} slots, but none of its Redis servers is running"
+        means "The pods of this shard are down, or were removed before their keys had moved to the remaining shards. Clients cannot use these keys now. If the shard has volumes, the keys are still on them. Without volumes, stopped pods have lost their keys, and come back empty."
+        advice ["Do not delete the volumes of this shard. Check whether its pods exist:",
+            "$ {list}",
+            "If they were removed, start them again (chart value `drainingShards`: the old number of shards minus the new one). Remove them only when the status shows that the shard has no slots."]
+        see "cluster/resize.md#remove-shards";
     ClusterNoMajority "cluster-no-majority" Outage
         says "{} of {} masters are silent, and without a majority no master takes writes"
-        means "a master only takes writes, and a replica is only elected, while more than half of the masters reach each other"
-        advice "find the pods that are down with `kubectl get pods -o wide`, and bring them back. If all pods run, check that the network lets them reach each other on the port of the cluster bus, which `redis-hive check` prints"
-        see "operate/cluster.md#when-a-machine-dies"
+        means "Redis Cluster accepts writes and elects new masters only while more than half of its masters can reach each other. The running pods keep their data."
+        advice ["Find the pods that are down, and bring them back:",
+            "$ {list}",
+            CHECK_BUS]
+        see "cluster/troubleshooting.md#a-machine-died"
         because ClusterShardRemoved ClusterPodMissing RedisCannotStart ClusterRedisGone ClusterRedisSilent;
     ClusterWaitsForMember "cluster-waits-for-member" Outage
-        says "all members of a shard must answer before one of them becomes its master"
-        means "the shard takes no writes, because a pod that does not answer, or still loads its data, may have the newest data"
-        advice "wait while a pod of the shard loads its data. Otherwise find the pod that is down with `kubectl get pods -o wide`, and bring it back. If all pods of the shard run, check that the network lets them reach each other on port 6391"
-        see "reference/cluster.md#a-pod-does-not-answer"
+        says "all Redis servers of a shard must answer before one of them becomes its master"
+        means "The shard accepts no writes, because a pod that is down, or is still loading its data, may have the newest data. Waiting loses nothing."
+        advice ["If a pod of the shard is loading its data, wait. Otherwise find the pod that is down, and bring it back:",
+            "$ {list}",
+            "If all pods of the shard are running, check that no firewall or NetworkPolicy blocks port 6391, on which the sidecars of a cluster talk to each other."]
+        see "cluster/troubleshooting.md#a-machine-died"
         because ClusterPodMissing RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent;
     ClusterDataWithheld "cluster-data-withheld" Outage
         says "the shard waits for a person, because a pod may have more data than it has loaded"
-        means "the shard takes no writes, because a new master would overwrite the files that Redis has not loaded completely"
-        advice "run `redis-hive status` in the pod that the message names, and follow the advice about its files"
+        means "That Redis has ignored a data file on its volume, or has skipped commands while loading it. Choosing a master now could overwrite the data in that file, so the shard accepts no writes. Nothing has been deleted."
+        advice ["Look for the problem `data-not-loaded`, `load-incomplete` or `cluster-volume-unusable` in the output of this command, which covers all pods. It names the file, and has the steps:",
+            "[here] $ {redis-hive} status --all"]
         see "reference/cluster.md#which-copy-wins"
         because DataNotLoaded LoadIncomplete ClusterVolumeUnusable;
     ClusterDataFlushed "cluster-data-flushed" Outage
         says "a replica has discarded its keys for a full sync that failed, and its volume has the best data of the shard"
-        means "the shard takes no writes, because this Redis would overwrite its volume with nothing if it became the master. A full sync fails, for example, if the master runs a newer Redis"
-        advice "restart that Redis, so that it loads its volume again: `kubectl delete pod POD`. Do not delete its PersistentVolumeClaim"
+        means "This Redis is empty in memory, but its volume still has the keys. If it became the master now, it would overwrite them, so the shard accepts no writes."
+        advice ["Restart this Redis, so that it loads its volume again. Do not delete the volume:",
+            "$ {restart}"]
         see "reference/cluster.md#which-copy-wins";
     ClusterIncomparable "cluster-incomparable" Outage
         says "the shard waits for a person, because either the disk of its master or a running replica has the newer data"
-        means "the master has restarted with `appendfsync everysec`, so its disk may lack its last two seconds. The replica has kept running, but no state file shows whether it was in sync. It either has these seconds, or is older by any amount"
-        advice "look in `kubectl logs -c redis` of the replica whether it was connected when the master ended. If it was not, or if you can do without those seconds, delete the pod of the replica, and the disk of the master wins. If it was, run `CLUSTER FAILOVER TAKEOVER` at the Redis of the replica (on port 6378 if port 6379 is closed), which replaces the data of the master"
+        means "The master has restarted from its volume, which may be missing its last two seconds of writes. The replica has kept running. If it was connected, it has these writes, but otherwise its data may be much older. The shard accepts no writes until you choose."
+        advice ["Read in the log of the replica whether it stayed connected until the master stopped. Then choose ONE of the next two steps:",
+            "$ {redis log}",
+            "Either keep the data of the replica, and overwrite the master. Do this only if the replica stayed connected. If the connection to Redis is refused, put `-p 6378` before CLUSTER:",
+            "$ {redis-cli: CLUSTER FAILOVER TAKEOVER}",
+            "Or keep the data of the master, by restarting the replica. This loses at most the last two seconds of writes, so it is the safer choice if you are not sure:",
+            "$ {restart}"]
         see "reference/cluster.md#which-copy-wins";
     ClusterRescueFails "cluster-rescue-fails" Outage
         says "the AOF of this former master cannot be saved to `rescued/`: {}"
-        means "a replica that has kept running is about to replace this data. It waits until the files are saved, because they may have the last writes"
-        advice "free space on the volume of POD, or make the volumes larger"
+        means "A replica is about to take over and overwrite the data of this Redis, which may include the last writes. The shard accepts no writes until the sidecar has saved a copy of these files on the same volume."
+        advice [ENLARGE_VOLUME]
         see "reference/cluster.md#which-copy-wins";
     ClusterFailover "cluster-failover" Outage
         says "a replica is about to replace a master that is dead or silent"
-        means "the shard takes no writes until the replica has taken over, which normally takes a few seconds"
-        advice "wait. If this lasts for a minute, read why the failover fails: `kubectl logs POD -c redis`"
-        see "operate/cluster.md#what-can-be-lost"
+        means "The shard accepts no writes until a replica has taken over, which normally takes a few seconds. Writes that had not reached the replica are lost."
+        advice ["Wait. If this lasts for a minute, read in the log of the replica why the failover fails:",
+            "$ {redis log}"]
+        see "cluster/overview.md#what-can-be-lost"
         because ClusterRescueFails ClusterPodMissing RedisCannotStart ClusterRedisGone ClusterRedisSilent;
     ClusterDiskFails "cluster-disk-fails" Outage
         says "Redis cannot write its AOF, and refuses writes with MISCONF"
-        means "the volume of this master is full, read-only or broken. A replica takes over if one is in sync"
-        advice "read the error with `kubectl logs POD -c redis`, then enlarge or repair the volume. Never delete the files of the AOF"
+        means "The volume of this master is full, read-only or broken. The data in memory is intact, and a replica takes over if one is in sync."
+        advice ["Read the error in the log of Redis, and then enlarge or repair the volume. Never delete the AOF files, because they hold the data:",
+            "$ {redis log}"]
         see "reference/cluster.md#redishiveclusterdiskfull"
         because ClusterDiskFull;
     ClusterNoReplicas "cluster-no-replicas" Outage
         says "Redis refuses writes with NOREPLICAS: it has fewer replicas than min-replicas-to-write"
-        means "your setting `min-replicas-to-write` does not let this master take writes while too few replicas are connected"
-        advice "bring the replicas of this shard back, or lower `min-replicas-to-write` in the chart value `redis.config`"
+        means "Your setting `min-replicas-to-write` tells this master to refuse writes while too few replicas are connected. The data that is already stored is not affected."
+        advice ["Find the pods of this shard that are down, and bring them back:",
+            "$ {list}",
+            "If you need writes sooner, and accept that they exist only on the master, turn the setting off. Set it to its old value again when the replicas are back:",
+            "$ {redis-cli: CONFIG SET min-replicas-to-write 0}"]
         see "reference/cluster.md#redishiveclusterslotsdown"
         because ClusterPodMissing ClusterCopyMissing;
 
@@ -105,166 +134,207 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
 
     ClusterOtherSecret "cluster-other-secret" Risk
         says "the sidecar at an address has another secret"
-        means "sidecars with different secrets ignore each other, so each of them counts the other pod as missing"
-        advice "find the pod with this address: `kubectl get pods -o wide`. Give it the Secret of the other pods (`auth.existingSecret` in the chart, else `--secret-file`)"
+        means "Sidecars with different secrets ignore each other, so each treats the other pod as missing. The data is untouched, but a restart or a failover in that shard may get stuck."
+        advice ["Find the pod with this address, and give its sidecar the same `--secret-file` (on Kubernetes, the key `hive-secret` of the release's Secret) as the others:",
+            "$ {list}"]
         see "operate/rotation.md#a-new-secret-of-the-nodes"
         because ClusterRolloutStuck;
     ClusterPodMissing "cluster-pod-missing" Risk
-        says "shard {} has {} of {} copies in service, because {} does not answer"
-        means "the pod is down, still starts, or is cut off. If its shard has no master, the shard may wait for it. Otherwise the next failure or restart in this shard can stop the shard"
-        advice "first find out why the pod is down, and on which Kubernetes node it ran: `kubectl describe pod POD`. If it can return, wait for it. The next steps lose the writes that only this pod had, which is all data of the shard if no other pod has a copy. Only if the machine is switched off for good, run `kubectl delete node NODE`. If the volume was on that machine, also run `kubectl delete pvc data-POD --wait=false` and `kubectl delete pod POD`. You are done when `redis-hive status` shows no problem"
-        see "reference/cluster.md#a-pod-does-not-answer"
+        says "shard {} has {} of its {} Redis servers in service, because {} does not answer"
+        means "The pod is down, still starting, or unreachable. If the shard has a master, it keeps its data and serves clients, but the next failure can stop it. If it has none, it may wait for this pod, which may hold the only copy of its data."
+        advice [FIND_MISSING_POD,
+            REPLACE_MACHINE]
+        see "cluster/troubleshooting.md#a-machine-died"
         because ClusterRolloutStuck ClusterShardRemoved ClusterOtherSecret;
     ClusterReportIgnored "cluster-report-ignored" Risk
         says "the sidecar at an address belongs to another cluster, advertises another address, or sends a report that cannot be read"
-        means "the sidecars do not count that pod as a member. This does no harm if a pod of another cluster has received the address of a deleted pod"
-        advice "find the pod with this address: `kubectl get pods --all-namespaces -o wide`. If it belongs to this cluster, give it the `--name` and the image of the other pods, and its own address as `--advertise`"
+        means "The sidecars ignore the pod at this address, and no data is at risk from it. This is harmless if a pod of another Redis Cluster has been given the address of a deleted pod."
+        advice ["Look for a pod with this address. If it is not part of this cluster, there is nothing to do:",
+            "$ {list}",
+            "If it is, give its sidecar the same `--name` and version as the others, and its own IP address as `--advertise`."]
         see "reference/cluster.md#what-keeps-clusters-apart";
     ClusterRedisUnusable "cluster-redis-unusable" Risk
         says "Redis answers, but refuses the sidecar or has a setting that makes it unsafe"
-        means "the sidecar changes nothing at this Redis, so the pod cannot join its shard or replace a master"
-        advice "correct what the message names, and test the result with `kubectl exec POD -c hive -- redis-hive check`"
+        means "The sidecar cannot log in to its Redis, or has found a setting that makes it unsafe. It leaves this Redis and its data alone, so the pod can neither join its shard nor take over from a master."
+        advice ["Correct the password or the setting named in the message. This command tests the result:",
+            "$ {redis-hive} check"]
         see "reference/redis.md#a-node-of-a-cluster";
     ClusterRedisGone "cluster-redis-gone" Risk
         says "Redis does not run"
-        means "Redis has ended or has not started yet, so its shard has one copy fewer. Kubernetes restarts it"
-        advice "if Redis does not return within a minute, read why it ended: `kubectl logs POD -c redis --previous`. `kubectl describe pod POD` shows whether it ran out of memory"
+        means "This Redis has exited or has not started yet, so its shard has one copy of the data fewer. Normally it is restarted automatically."
+        advice ["If Redis is not back within a minute, find out why it exits, for example because it runs out of memory:",
+            "$ {redis log}",
+            "$ {describe}",
+            "[kubernetes] If the container has just been restarted, read the log of its previous run:",
+            "$ {kubectl} logs {pod} -c redis --previous"]
         see "reference/cluster.md#redishiveclustercopymissing"
         because ClusterRolloutStuck;
     ClusterRedisSilent "cluster-redis-silent" Risk
         says "Redis does not answer"
-        means "Redis hangs, runs a long script, has reached `maxclients`, or its machine is overloaded. A master that stays silent is replaced after `cluster-node-timeout`"
-        advice "look at the log and the load: `kubectl logs POD -c redis` and `kubectl top pod POD`. Stop a script with `SCRIPT KILL`"
+        means "This Redis hangs, runs a long script, has reached `maxclients`, or is overloaded. If it is a master, a replica takes over after `cluster-node-timeout`, which can lose the last writes."
+        advice ["Look at the log of Redis, and at its CPU and memory use:",
+            "$ {redis log}",
+            "$ {load}",
+            KILL_SCRIPT]
         see "reference/cluster.md#redishiveclustercopymissing";
     ClusterForeignNode "cluster-foreign-node" Risk
         says "Redis knows a node of another cluster"
-        means "two clusters have met, for example through `CLUSTER MEET`. The sidecar changes nothing until they are apart again, so it repairs no failure"
-        advice "stop the Redis with the ID in the message. Then run `CLUSTER FORGET` with that ID on every Redis of this cluster, within one minute"
+        means "A Redis that does not belong to this cluster has joined it, for example through `CLUSTER MEET`. To protect the data of both, the sidecars change nothing until it is removed, so they do not repair failures either."
+        advice ["Find the line of the Redis with the ID from the message. If that line ends with slot numbers, do not continue before you have saved the data of all masters, because removing it takes these slots offline:",
+            "$ {redis-cli: CLUSTER NODES}",
+            "Ask the owner of that Redis to save its data and stop it. Stopping it without their agreement could take their own cluster down.",
+            "Run `CLUSTER FORGET` with that ID on every Redis of this cluster, all within one minute."]
         see "reference/cluster.md#what-keeps-clusters-apart";
     ClusterStaysApart "cluster-stays-apart" Risk
-        says "a new node has keys whose slots have an owner, so it stays apart"
-        means "the pod has loaded a backup or an old volume. If it joined, the running masters could lose their keys to it"
-        advice "remove the chart value `backup.restoreFrom`. If you do not need the keys of this pod, discard them: `kubectl delete pvc data-POD --wait=false` and `kubectl delete pod POD`"
-        see "operate/cluster.md#back-up-and-restore";
+        says "a new Redis has keys for slots that another master serves, so it does not join the cluster"
+        means "This pod has loaded a backup or an old volume. If it joined, its old keys could replace the current ones, so the sidecar keeps it out. The running masters are not affected."
+        advice ["If you meant to restore a backup, restore it into a new cluster instead, as the manual describes. If this cluster is still set to restore a backup (chart value `backup.restoreFrom` or `backup.objectStorage.restoreFrom`), remove that setting.",
+            "[kubernetes] Only if you do not need the keys on this pod, destroy them by deleting its volume. The new pod copies the data of its master:",
+            "$ {kubectl} delete pvc data-{pod} --wait=false",
+            "$ {restart}",
+            "[elsewhere] Only if you do not need the keys in this Redis, start it with an empty data directory. It then copies the data of its master."]
+        see "cluster/backup.md#restore";
     ClusterLinkRefused "cluster-link-refused" Risk
         says "this replica cannot log in at its master, because of its password or of TLS"
-        means "the replica receives no data, so it cannot replace its master"
-        advice "give all pods the same passwords, and certificates of the same CA. Redis reads the password for replication when it starts, so then restart the replica: `kubectl delete pod POD`"
-        see "operate/cluster.md#operate";
+        means "This replica receives no data, so it cannot take over if its master fails. The data on the master is not affected."
+        advice ["Give this replica the password that its master accepts now, and a certificate from the same CA. Do not change or restart the master until the replica is in sync.",
+            "While its master is running, restart this replica, because Redis reads the password for replication only when it starts:",
+            "$ {restart}"]
+        see "cluster/maintenance.md#change-the-password";
     ClusterMasterUnreachable "cluster-master-unreachable" Risk
-        says "the master is silent, but other nodes still reach it"
-        means "this replica does not take over, because its master may still take writes. After the death of a master, this is normal for a few seconds"
-        advice "if this lasts, repair the network between this pod and its master. `kubectl get pods -o wide` shows their Kubernetes nodes"
-        see "operate/cluster.md#what-can-be-lost"
+        says "this replica cannot reach its master, but other Redis servers still can"
+        means "The replica does not take over, because the master may still be accepting writes, and the replica is missing them. When a master has just failed, this is normal for a few seconds."
+        advice ["If this lasts, repair the network between {pod} and its master. This command shows where they run:",
+            "$ {list}"]
+        see "cluster/overview.md#what-can-be-lost"
         because ClusterPodMissing ClusterRedisSilent;
     ClusterWaitsForAll "cluster-waits-for-all" Risk
-        says "all members of all shards must answer, and want the same number of shards"
-        means "a new cluster does not form, and no slot gets a new owner, while a pod that does not answer might have that slot"
-        advice "wait while pods start. Otherwise find the pod that is down with `kubectl get pods -o wide`, and bring it back"
-        see "reference/cluster.md#a-pod-does-not-answer"
+        says "the sidecar waits until it has heard from all others"
+        means "Creating a cluster and assigning or moving slots need all pods, because a missing pod might hold keys of these slots. Waiting loses no data."
+        advice ["If pods are starting, wait. Otherwise find the pod that is down, and bring it back:",
+            "$ {list}",
+            "If all pods are running, check that all sidecars are set to the same number of shards (chart value `shards`). A new number can take two minutes to reach them."]
+        see "cluster/troubleshooting.md#a-machine-died"
         because ClusterRolloutStuck ClusterPodMissing RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent ClusterShardsDiffer;
     ClusterCopyMissing "cluster-copy-missing" Risk
-        says "shard {} has {} of {} copies in service"
-        means "all pods of the shard answer, but not all of them are its master or a connected replica. One more failure may stop the shard"
-        advice "wait while a pod starts or copies the data. If this lasts, read the log of the container `redis` in the pod that is neither master nor replica"
+        says "shard {} has {} of its {} Redis servers in service"
+        means "All pods of the shard are running, but {pod} is neither its master nor a connected replica. The shard has fewer copies of its data, so the next failure may stop it."
+        advice ["If the pod is starting or copying the data, wait. If this lasts, read the log of its Redis:",
+            "$ {redis log}"]
         see "reference/cluster.md#redishiveclustercopymissing"
         because RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent ClusterForeignNode ClusterStaysApart ClusterLinkRefused ClusterDataWithheld ClusterWaitsForMember ClusterFailover ClusterMasterUnreachable ClusterReplicaBehind ClusterWaitsForAll ClusterOtherVersion ClusterShortWait;
     ClusterReplicaBehind "cluster-replica-behind" Risk
         says "this replica has not completed its sync, or lacks recent writes of its master"
-        means "the replica cannot replace its master until it has caught up. That is normal for a new pod"
-        advice "wait. If this lasts longer than a copy of the data should take, read why the sync fails: `kubectl logs POD -c redis`"
+        means "This is normal for a pod that has just started. The replica cannot take over until it has caught up. The data on the master is not affected."
+        advice ["Wait. If this takes longer than copying the data should, read in the log of the replica why the sync fails:",
+            "$ {redis log}"]
         see "reference/cluster.md#redishiveclustercopymissing"
         because ClusterDiskFull RewriteFails;
     ClusterDiskFull "cluster-disk-full" Risk
         says "the volume has no room for the next rewrite of the AOF"
-        means "Redis needs room for a second AOF during a rewrite or a full sync. When the volume is full, Redis refuses writes"
-        advice "make the volumes larger, which needs no restart. Never delete the files of the AOF"
-        see "operate/volumes-kubernetes.md#make-the-volumes-of-a-cluster-larger";
+        means "Redis needs room for a second AOF during a rewrite or a full sync. No data is lost, but Redis refuses writes once the volume is full."
+        advice [ENLARGE_VOLUME]
+        see "operate/volumes.md#make-the-volumes-of-a-cluster-larger";
     ClusterVolumeUnusable "cluster-volume-unusable" Risk
         says "the sidecar cannot {} the state file on the volume: {}"
-        means "the file `redis-hive.record` says how recent the AOF is. Without it, a pod with older data may become the master after an outage"
-        advice "let the user of the sidecar read and write the volume (`fsGroup` in Kubernetes), and free space on it. Keep the other pods of the shard running meanwhile"
+        means "The sidecar notes in this file (`redis-hive.record`) how recent the data on the volume is. Without it, a pod with older data could become the master after all pods of the shard have restarted."
+        advice ["Do not restart the other pods of this shard for now. Make sure that the volume has free space, and that the user of the sidecar may write to it:",
+            "$ {beside redis}df -h {data}",
+            "$ {beside redis}ls -la {data}"]
         see "reference/cluster.md#which-copy-wins"
         because ClusterDiskFull;
     ClusterVolumeUnseen "cluster-volume-unseen" Risk
         says "the sidecar does not see the volume of Redis in {}"
-        means "the sidecar cannot note on the volume how recent the AOF is, so a pod with older data may become the master after an outage"
-        advice "mount the volume of Redis at that path in the container of the sidecar, or set `--data-dir`"
+        means "The sidecar has to note on the volume of Redis how recent the data is. Without that note, a pod with older data could become the master after all pods of the shard have restarted."
+        advice ["Mount the volume of Redis at this path in the container of the sidecar, or set `--data-dir` to the path where it is mounted."]
         see "reference/cluster.md#which-copy-wins";
     ClusterReplicaUnguarded "cluster-replica-unguarded" Risk
-        says "the sidecar cannot keep its guard against an outdated election in this replica: {}"
-        means "a blocked `XREAD` of the sidecar keeps a replica that was suspended from being elected with old data. Without it, only the sidecar starts a failover, which can take one `cluster-node-timeout` longer"
-        advice "if the Redis of POD accepts no further connection, close idle clients or raise `maxclients`. If a right is missing, upgrade the chart together with the image, so that Redis starts with the `start-redis.sh` of this version"
+        says "failovers to this replica are slower, because the sidecar cannot keep an extra connection to it: {}"
+        means "The sidecar normally keeps a second connection to its Redis, as a safeguard for automatic elections. Without it, the sidecar starts each failover itself. That is just as safe for the data, but can take one `cluster-node-timeout` longer."
+        advice ["If Redis accepts no more connections, close idle clients, or raise `maxclients` in {redis config}.",
+            "If a permission is missing, Redis was started by the script of an older redis-hive. Upgrade the chart, or `start-redis.sh`, to the version of the sidecar."]
         see "reference/cluster.md#what-the-sidecar-corrects";
     ClusterSameMachine "cluster-same-machine" Risk
-        says "the death of the machine {} would stop {}"
-        means "too many masters, or all pods of a shard, run on one Kubernetes node"
-        advice "make room on another Kubernetes node, then delete one pod of this node, so that it moves. In a test cluster with one machine, ignore this"
-        see "operate/cluster.md#when-a-machine-dies";
+        says "a failure of the machine {} would stop {}"
+        means "Too many masters, or all pods of one shard, run on this Kubernetes node, so no automatic failover could make up for its failure. No data is lost so far. In a test setup with a single Kubernetes node, you can ignore this."
+        advice [MOVE_POD]
+        see "cluster/troubleshooting.md#too-many-pods-share-a-kubernetes-node";
     ClusterOtherVersion "cluster-other-version" Risk
         says "a sidecar of another version reports a problem"
-        means "this version has no explanation for the message, because the pod runs an older or a newer version"
-        advice "follow the message, and read the log of that sidecar: `kubectl logs POD -c hive`. Then finish the rollout"
+        means "This message comes from a sidecar of an older or newer version of redis-hive, as happens during an upgrade. This version cannot tell what it means for the data."
+        advice ["Wait for the rollout to finish. If the message stays, read more in the log of that sidecar:",
+            "$ {sidecar log}"]
         see "reference/cluster.md#runbook";
 
     // No risk yet.
 
     ClusterDataLost "cluster-data-lost" Notice
         says "shard {} has lost data at {}: {}"
-        means "a pod that lacked recent writes, or was empty, became the master, because no better copy was left. This warning stays until that sidecar restarts"
-        advice "tell the owners of the applications, and consider restoring a backup"
+        means "The master of this shard failed while no replica was in sync, so a Redis with older data, or with none, took over. The shard works again, but the missing writes are gone. This warning stays until that sidecar restarts."
+        advice ["Tell the owners of the applications. If they need the lost keys, restore a backup into a separate cluster, and copy the keys from there. The log of the sidecar shows what happened:",
+            "$ {sidecar log}"]
         see "reference/cluster.md#redishiveclusterdatalost";
     ClusterIoThreads "cluster-io-threads" Notice
         says "no slots move, probably because this Valkey has `io-threads {}`: {}"
-        means "with I/O threads, a bug in Valkey 9.0 and 9.1 garbles the data that a master sends to the new owner while clients write to the moving slots. A failed batch often leaves a child process behind, which blocks all later batches. No data is lost"
-        advice "run `CONFIG SET io-threads 1` at every Redis of the cluster, also at the replicas. Then let a replica take over from this master: `kubectl delete pod POD`. Set the old value again when the resize has finished"
+        means "The change of the number of shards is stuck. With I/O threads, a bug in Valkey 9.0 and 9.1 makes the transfer of slots fail while clients write to them, and can leave a process behind that blocks further attempts. No data is lost."
+        advice ["Turn I/O threads off on every Redis of the cluster, including the replicas. For {pod}:",
+            "$ {redis-cli: CONFIG SET io-threads 1}",
+            "If `status` reports no missing or lagging replica in this shard, restart this master, so that its replica takes over:",
+            "$ {restart}",
+            "Repeat the first command for the restarted Redis. When all slots have moved, you can go back to the old number of threads."]
         see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterBatchFails "cluster-batch-fails" Notice
         says "no slots move, because a batch of slots has failed more than once"
-        means "the slots stay where they are, and no data is lost. The sidecar tries again after a growing pause"
-        advice "remove the cause that the message names. The logs of both masters have more, for example `kubectl logs POD -c redis`. If that log repeats \"waiting before snapshotting due to active child process\", a bug of Valkey with `io-threads` is the likely cause: run `CONFIG SET io-threads 1` at every Redis, and then `kubectl delete pod POD`"
+        means "The change of the number of shards is stuck, because the transfer of some slots keeps failing. Their keys stay on the old shard, so no data is lost. The sidecar keeps trying."
+        advice ["Read the cause in the log of Redis, and fix it. If the log repeats \"waiting before snapshotting due to active child process\", you have hit a bug of Valkey with `io-threads`, for which the manual has the steps:",
+            "$ {redis log}"]
         see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterResizeUnsupported "cluster-resize-unsupported" Notice
         says "slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4"
-        means "older servers cannot move slots atomically, and Redis and Valkey cannot move slots to each other. All slots stay where they are"
-        advice "run the same server, Valkey 9 or Redis 8.4 or later, in all pods. Or set the chart value `shards` back"
-        see "operate/cluster.md#resize";
+        means "Older servers cannot move slots safely, and Redis and Valkey cannot move slots to each other. All keys stay on their present shards, and clients are not affected."
+        advice ["Set the number of shards (chart value `shards`) back to the number of shards that have slots now.",
+            "To resize later, take a backup, and upgrade the server that you already use: Valkey to version 9, or Redis to 8.4. Do not switch between the two, because their data formats can differ."]
+        see "cluster/resize.md#before-you-start";
     ClusterNoRoom "cluster-no-room" Notice
         says "slots cannot move, because their new shard has no room for the keys"
-        means "the keys would fill the new shard beyond 95 % of its `maxmemory`, so the slots stay where they are"
-        advice "raise `maxmemory` and the memory of the pods, delete keys, or keep more shards"
-        see "operate/cluster.md#resize";
+        means "The change of the number of shards has stopped, because the keys would fill the receiving shard beyond 95 % of its `maxmemory`. They stay on their present shard, so no data is lost."
+        advice ["Give Redis more memory (chart value `redis.resources.limits.memory`), delete keys that you no longer need, or keep more shards. The slots move by themselves once there is room."]
+        see "cluster/resize.md#if-the-slots-do-not-move";
     ClusterMarkedSlot "cluster-marked-slot" Notice
         says "a slot is marked as migrating or importing"
-        means "somebody began to move this slot by hand and did not finish, so its keys may be on two masters. No resize or backup is possible"
-        advice "run `redis-cli --cluster fix` with the address and port of POD"
-        see "operate/cluster.md#resize";
+        means "Someone began to move this slot by hand and did not finish, so its keys may be spread over two masters. No data is lost, but you can neither change the number of shards nor take a backup."
+        advice ["Unless someone is still moving the slot, let redis-cli finish the move:",
+            "$ {redis-cli: --cluster fix 127.0.0.1:6379}"]
+        see "cluster/resize.md#resize-a-cluster";
     ClusterResizeWaits "cluster-resize-waits" Notice
         says "the next slots move when both shards are ready for them"
-        means "slots only move while both shards have all their pods in sync and the same libraries of functions. Short waits are normal in a resize"
-        advice "wait. If no slot moves for minutes, repair what the message names; `kubectl logs POD -c hive` shows the commands that Redis has refused"
-        see "operate/cluster.md#resize"
+        means "The number of shards is changing. Slots only move while the sending and the receiving shard have all their replicas in sync, so short waits are normal. No data is at risk."
+        advice ["Wait. If no slot moves for several minutes, look in the log of the sidecar for commands that Redis has refused:",
+            "$ {sidecar log}"]
+        see "cluster/resize.md#resize-a-cluster"
         because ClusterPodMissing ClusterCopyMissing ClusterLibrariesDiffer;
     ClusterShardsFile "cluster-shards-file" Notice
         says "--shards-file: {}; {} stays in force"
-        means "the file with the wanted number of shards cannot be used, so this pod keeps the last valid number"
-        advice "correct the file, or the ConfigMap that it comes from"
-        see "operate/cluster.md#resize";
+        means "The sidecar cannot read the wanted number of shards from this file, so it keeps the last valid number. No slots move, and no data is at risk."
+        advice ["Correct the file, which must contain only the number. On Kubernetes it comes from a ConfigMap, which `helm upgrade` writes from the chart value `shards`."]
+        see "cluster/resize.md#resize-a-cluster";
     ClusterShardsDiffer "cluster-shards-differ" Notice
-        says "wants {} shards, not {}"
-        means "no slot moves until all pods want the same number of shards. Kubernetes can take a minute or two to deliver a new number to every pod"
-        advice "wait. If this lasts, give all pods the same `--shards` or `--shards-file`"
-        see "operate/cluster.md#resize"
+        says "is set to {} shards, while this sidecar is set to {}"
+        means "No slots move until all sidecars are set to the same number of shards. After a change, Kubernetes can take two minutes to deliver the new number to every pod. No data is at risk."
+        advice ["Wait two minutes. If the numbers still differ, give all sidecars the same `--shards` or `--shards-file`."]
+        see "cluster/resize.md#resize-a-cluster"
         because ClusterShardsFile;
     ClusterLibrariesDiffer "cluster-libraries-differ" Notice
-        says "the masters {} and {} differ in the library {}"
-        means "Redis Cluster does not spread functions, so `FCALL` fails or behaves differently for some keys"
-        advice "run `FUNCTION LOAD REPLACE` with that library, or `FUNCTION DELETE`, on all masters"
-        see "operate/cluster.md#resize";
+        says "the masters {} and {} differ in the function library named {}"
+        means "Redis Cluster does not copy function libraries between masters, so `FCALL` fails or behaves differently for some keys. The stored data is not affected."
+        advice ["Save both versions with `FUNCTION LIST WITHCODE`, and ask the owner of the application which is right.",
+            "Load that version on every master with `FUNCTION LOAD REPLACE`. If the library is no longer needed, remove it from every master with `FUNCTION DELETE`."]
+        see "cluster/resize.md#if-the-slots-do-not-move";
     ClusterShortWait "cluster-short-wait" Notice
         says "a pod waits for the next step of a start, a failover or a switchover"
-        means "this is normal, and usually ends within seconds, or when Redis has loaded its data"
-        advice "wait. If the same message stays for minutes, check that the pods reach each other on the port of the cluster bus, which `redis-hive check` prints"
+        means "This is a normal step of a start, a failover or a switchover. It usually ends within seconds, or when Redis has loaded its data. The wait itself loses no data."
+        advice ["Wait, unless the same message has been there for several minutes.",
+            CHECK_BUS]
         see "reference/cluster.md#ports";
 } } }
 

@@ -79,6 +79,14 @@ impl HiveSettings {
             Problem::new(Code::LinkCut, &[&one.ip, &other.ip]).with_nodes([one.ip, other.ip])
         }));
         problems.extend(requested_states(view));
+        if let Some(problem) = dns_problem(view, own_problems) {
+            // The other nodes may be healthy, so nothing is claimed about them.
+            problems.retain(|it| it.code != Code::WritesWait);
+            problems.push(problem);
+            problems.extend(copy_problems(&instances, view, &replaced, is_standby));
+            problems.extend(ReportedProblems::new(view, me, own_problems).problems());
+            return problems;
+        }
         problems.extend(waiting_problem(view, me));
         problems.extend(awaited_disks_problem(view, &self.member_name));
         problems.extend(awaited_members_problem(view));
@@ -164,6 +172,17 @@ fn requested_states(view: &ElectionStatus) -> Vec<Problem> {
     problems
 }
 
+/// Reports that this node knows the address of no other node, because DNS fails.
+fn dns_problem(view: &ElectionStatus, own_problems: NodeProblems) -> Option<Problem> {
+    let reason = match view.wait_reason.kind {
+        WaitKind::Dns => &view.wait_reason.text,
+        _ if own_problems.contains(NodeProblem::Dns) => "the last lookup failed",
+        _ => return None,
+    };
+    (view.leadership.is_none() && view.peers.is_empty() && view.unheard_addresses.is_empty())
+        .then(|| Problem::new(Code::WaitsForDns, &[&view.me.ip, &reason]))
+}
+
 /// Reports what this node is waiting for while it has no leader, such as DNS or a quorum.
 fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reason = &view.wait_reason.text;
@@ -217,7 +236,9 @@ fn machine_problems(
         } else {
             return None;
         };
-        Some(Problem::new(Code::SameMachine, &[&voters, &machine, &effect]))
+        let peer = view.peers.iter().find(|it| it.reachable && it.place.machine == machine);
+        let member = peer.map_or("", |it| &it.membership.name);
+        Some(Problem::new(Code::SameMachine, &[&voters, &machine, &effect]).with_members([member]))
     });
     problems.collect()
 }
@@ -246,7 +267,7 @@ fn absent_member_problems(view: &ElectionStatus, requirements: HiveRequirements)
     let problem_for = |name: &String| {
         let known = view.peers.iter().filter(|peer| peer.membership.name == *name);
         let problem = Problem::new(Code::MemberMissing, &[name, &left, &all]);
-        problem.with_nodes(known.map(|peer| peer.node.ip))
+        problem.with_nodes(known.map(|peer| peer.node.ip)).with_members([name])
     };
     absent.iter().map(|member| problem_for(&member.name)).collect()
 }
@@ -369,7 +390,7 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
             "it waits for the data of a file, or of the server that `redis-hive import status` shows"
         }
         CopyState::Empty => "it has no data yet",
-        CopyState::Loading => "it is being copied",
+        CopyState::Loading => "the data is being copied to it",
         CopyState::Complete if copy.info.link_up => "it is catching up, or cannot confirm writes",
         CopyState::Complete => "its replication link is down",
     }
@@ -411,8 +432,11 @@ fn silent_node_problems(
         .unheard_addresses
         .iter()
         .filter(|(node, since)| *since >= UNHEARD_NODE_TIMEOUT && !replaced.contains(node));
-    let unheard = unheard.map(|(node, since)| {
-        Problem::new(Code::NodeSilent, &[node, &since.as_secs()]).with_nodes([node.ip])
+    // A node that has started after the death of a machine only knows which member is absent.
+    let absent = view.members.as_ref().map(|it| &it.absent).filter(|absent| absent.len() == 1);
+    let unheard = unheard.map(move |(node, since)| {
+        let problem = Problem::new(Code::NodeSilent, &[node, &since.as_secs()]);
+        problem.with_nodes([node.ip]).with_members(absent.into_iter().flatten().map(|it| &it.name))
     });
     let missing = missing_peers(view).filter(|peer| !replaced.contains(&peer.node)).map(|peer| {
         let node = &peer.node;
@@ -641,9 +665,10 @@ pub fn own_version() -> Version {
 #[cfg(test)]
 mod tests {
     use hive_election_api::examples::{copy, election_status, node_id, peer};
-    use hive_election_api::{Place, RedisAddr};
+    use hive_election_api::{Member, Place, RedisAddr, VolumeStatus};
 
     use super::*;
+    use crate::problem::sort_by_cause;
 
     const ME: u8 = 1;
 
@@ -678,7 +703,7 @@ mod tests {
             silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
         assert_eq!(texts.len(), 1, "{texts:?}");
         assert!(
-            texts[0].starts_with(&format!("{} has been silent for 30 s", node_id(7))),
+            texts[0].starts_with(&format!("{} has not responded for 30 s", node_id(7))),
             "{texts:?}"
         );
     }
@@ -694,10 +719,35 @@ mod tests {
         view.peers[1].silent_for = NODE_RETURN_TIMEOUT;
         let texts: Vec<String> =
             silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
-        assert_eq!(
-            texts,
-            [format!("{} has been silent for 900 s and is still listed", node_id(3))]
-        );
+        assert_eq!(texts, [format!("{} has not responded for 900 s", node_id(3))]);
+    }
+
+    #[test]
+    fn a_node_that_starts_without_dns_claims_nothing_about_the_others() {
+        let names = ["n2", "n3"].map(String::from);
+        let absent = names.clone().map(|name| Member { name, witness: false }).into();
+        let view = ElectionStatus {
+            leadership: None,
+            peers: Vec::new(),
+            copy: Some(DataCopy { stored: Some(Default::default()), ..copy(ME, None) }),
+            volume: Some(VolumeStatus { missing: names.into(), ..Default::default() }),
+            members: Some(MembershipStatus { absent, ..MembershipStatus::default() }),
+            ..healthy()
+        };
+        let requirements = HiveRequirements { quorum: 2, members: 3 };
+        let settings = HiveSettings { member_name: "n1".into(), machine: "".into(), requirements };
+        let codes = |view: &ElectionStatus, flags| -> Vec<Code> {
+            let problems = settings.problems(view, WriteFacts::default(), flags, false);
+            sort_by_cause(problems).iter().map(|it| it.problem.code).collect()
+        };
+        let claims = [Code::WaitsForDisks, Code::MemberMissing];
+        assert!(claims.iter().all(|it| codes(&view, NodeProblems::default()).contains(it)));
+        let waits = ElectionStatus { wait_reason: WaitKind::Dns.with_text("no"), ..view.clone() };
+        for codes in [codes(&waits, NodeProblems::default()), codes(&view, only(NodeProblem::Dns))]
+        {
+            assert_eq!(codes[0], Code::WaitsForDns);
+            assert!(!claims.iter().any(|it| codes.contains(it)), "{codes:?}");
+        }
     }
 
     #[test]
@@ -754,11 +804,11 @@ mod tests {
         view.peers[0].copy = Some(copy(2, None)).map(|it| DataCopy { offset: u64::MAX, ..it });
         let lagging = problem_texts(&view);
         assert_eq!(lagging[0], "the Redis of 10.0.0.1 does not answer");
-        assert_eq!(lagging[2], "the copy of 10.0.0.3 is more than 64 MiB behind");
+        assert_eq!(lagging[2], "the replica 10.0.0.3 is more than 64 MiB behind the master");
         view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { in_sync: false, ..it });
         assert_eq!(
             problem_texts(&view)[2],
-            "the copy of 10.0.0.3 is not in sync: it is catching up, or cannot confirm writes"
+            "the replica 10.0.0.3 is not in sync: it is catching up, or cannot confirm writes"
         );
         for (state, reason) in [(CopyState::Empty, "no data"), (CopyState::Loading, "copied")] {
             view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { state, ..it });
@@ -780,7 +830,7 @@ mod tests {
         view.peers[0].copy = Some(DataCopy { info: copy(7, None).info, ..empty });
         assert_eq!(
             problem_texts(&view)[1],
-            "the copy of 10.0.0.2 is not in sync: it has no data yet"
+            "the replica 10.0.0.2 is not in sync: it has no data yet"
         );
     }
 
@@ -814,12 +864,42 @@ mod tests {
         for (placement, quorum, sync_replicas, expected) in [
             ("abc", 2, 1, ""),
             ("aab", 1, 0, ""),
-            ("aab", 2, 1, "2 nodes run on the machine a: its loss leaves no quorum"),
-            ("baa", 2, 0, "2 nodes run on the machine a: its loss leaves no quorum"),
-            ("abB", 2, 0, "2 nodes run on the machine b: its loss leaves no quorum"),
-            ("aaB", 2, 0, "2 nodes run on the machine a: its loss takes every copy of the data"),
-            ("aaa", 1, 0, "3 nodes run on the machine a: its loss takes every copy of the data"),
-            ("aabcd", 3, 1, "2 nodes run on the machine a: its loss can take every copy of an"),
+            (
+                "aab",
+                2,
+                1,
+                "2 members of the hive run on the same machine, a: its loss leaves no quorum",
+            ),
+            (
+                "baa",
+                2,
+                0,
+                "2 members of the hive run on the same machine, a: its loss leaves no quorum",
+            ),
+            (
+                "abB",
+                2,
+                0,
+                "2 members of the hive run on the same machine, b: its loss leaves no quorum",
+            ),
+            (
+                "aaB",
+                2,
+                0,
+                "2 members of the hive run on the same machine, a: its loss takes every copy of the data",
+            ),
+            (
+                "aaa",
+                1,
+                0,
+                "3 members of the hive run on the same machine, a: its loss takes every copy of the data",
+            ),
+            (
+                "aabcd",
+                3,
+                1,
+                "2 members of the hive run on the same machine, a: its loss can take every copy of an",
+            ),
             ("aabcd", 3, 2, ""),
             ("---", 2, 1, ""),
         ] {
@@ -842,7 +922,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_does_not_record_is_named_while_no_node_leads() {
-        let volume = Some(hive_election_api::VolumeStatus { recorded: true, ..Default::default() });
+        let volume = Some(VolumeStatus { recorded: true, ..Default::default() });
         let mut view = ElectionStatus { volume, sync: Some(SyncStatus::default()), ..healthy() };
         view.peers[1].unrecorded = true;
         let nodes = |view: &ElectionStatus| unrecorded_voters_problem(view).map(|it| it.nodes);
@@ -879,9 +959,9 @@ mod tests {
             copy.info.version = Version { major: 8, minor: 0, patch: 1 };
         }
         let version = own_version();
-        let nodes = format!("nodes of several versions run: {version}, older");
-        let ranking =
-            "a node of an older version takes part: copies are compared by their offset alone";
+        let nodes = format!("sidecars of several versions run: {version}, older");
+        let ranking = "a sidecar of an older version takes part, so elections compare the data only by its \
+             replication offset";
         assert_eq!(
             problem_texts(&view),
             [&*nodes, ranking, "Redis servers of several versions run: 0.0.0, 8.0.1"]
@@ -930,12 +1010,15 @@ mod tests {
 
     #[test]
     fn a_copy_that_stops_or_lags_is_reported_by_every_node() {
-        let behind = |view: &ElectionStatus, lag, reason| {
-            let texts = standby_texts(view, lag, reason);
-            assert_eq!(texts.len(), 1, "{texts:?}");
-            assert!(texts[0].starts_with("the copy of redis://first:6379 is not current: "));
-            texts[0].clone()
-        };
+        let behind =
+            |view: &ElectionStatus, lag, reason| {
+                let texts = standby_texts(view, lag, reason);
+                assert_eq!(texts.len(), 1, "{texts:?}");
+                assert!(texts[0].starts_with(
+                    "this standby site is behind the primary site redis://first:6379: "
+                ));
+                texts[0].clone()
+            };
         assert!(behind(&standby_site(false), None, None).contains("10.0.0.2 is still copying it"));
         assert!(
             behind(&standby_site(true), Some((MAX_LAG_MIB + 1) * MIB), None)
@@ -1029,9 +1112,12 @@ mod tests {
     fn every_node_with_a_problem_is_named() {
         let fence = NodeProblem::BootFence;
         let sentence = reported(&[], only(fence)).sentence(fence).expect("reported");
-        assert!(sentence.starts_with("the Redis of 10.0.0.2 has no boot fence"), "{sentence}");
+        assert!(
+            sentence.starts_with("the Redis of 10.0.0.2 was started without the boot fence"),
+            "{sentence}"
+        );
         let sentence = reported(&[fence], only(fence)).sentence(fence).expect("reported");
-        assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
+        assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 was started"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
         let newer = reported(&[], NodeProblems(!0xfff));

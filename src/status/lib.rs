@@ -6,6 +6,7 @@
 //! them.
 
 pub mod admin;
+pub mod advice;
 mod awaited_disks;
 pub mod chart_history;
 mod cluster_problems;
@@ -14,6 +15,7 @@ pub mod journal;
 pub mod metrics;
 pub mod node_names;
 pub mod problem;
+mod problem_table;
 mod stored_copies;
 mod time;
 
@@ -90,6 +92,9 @@ pub struct Status {
     /// `None` without `--sync-replicas`.
     #[serde(default)]
     pub sync: Option<SyncReplicasStatus>,
+    /// The result of [`Status::find_mode`], for the web page; `None` from an older version too.
+    #[serde(default, deserialize_with = "unknown_as_none")]
+    pub mode: Option<Mode>,
     pub route: RouteKind,
     /// The current period in which clients of this node cannot write. Otherwise the latest one that
     /// lasted a second or longer.
@@ -105,6 +110,9 @@ pub struct Status {
     pub redis: RedisStatus,
     /// The other nodes that this node knows.
     pub peers: Vec<PeerStatus>,
+    /// The members that have no address now, with their last known names.
+    #[serde(default)]
+    pub missing: Vec<NodeNames>,
     pub proxy: ProxyStatus,
     /// `None` without `--service`.
     pub dns: Option<DnsStatus>,
@@ -139,6 +147,16 @@ impl Status {
         self.route == RouteKind::Forward && self.master.is_some() && self.outage_cause().is_none()
     }
 
+    /// The mode that the settings amount to. `None` if it is durable or persistent, and no local
+    /// Redis shows which.
+    pub fn find_mode(&self) -> Option<Mode> {
+        match &self.disk {
+            _ if self.sync.is_none() => Some(Mode::Available),
+            Some(disk) if disk.fsync_always => Some(Mode::Persistent),
+            _ => self.redis.up.then_some(Mode::Durable),
+        }
+    }
+
     /// The root cause of the problems that stop writes, if there are any.
     pub fn outage_cause(&self) -> Option<&Diagnosis> {
         self.diagnosis.first().filter(|_| self.diagnosis.iter().any(Diagnosis::is_outage))
@@ -170,6 +188,19 @@ impl Status {
     /// The Redis that accepts writes, if its node is known.
     pub fn master_server(&self) -> Option<&RedisStatus> {
         self.servers().find(|redis| redis.addr.is_some() && redis.addr == self.master)
+    }
+}
+
+string_enum! {
+    /// What acknowledged writes survive. The chart's value `mode` has the same names.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Mode {
+        Available = "available",
+        /// `--sync-replicas`
+        Durable = "durable",
+        /// `--sync-replicas`, and an AOF with `appendfsync always`.
+        Persistent = "persistent",
     }
 }
 

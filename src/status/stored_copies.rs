@@ -7,7 +7,8 @@ use crate::problem::{Code, Problem};
 
 pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec<Problem> {
     let me = view.me.ip;
-    let blocked = || Problem::new(Code::RescueBlocks, &[&me, &own_name]).with_nodes([me]);
+    let blocked =
+        || Problem::new(Code::RescueBlocks, &[&me]).with_nodes([me]).with_members([own_name]);
     let blocked = view.volume.as_ref().is_some_and(|volume| volume.awaits_rescue).then(blocked);
     blocked.into_iter().chain(conflict_problem(&view.conflict)).collect()
 }

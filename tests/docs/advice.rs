@@ -5,15 +5,23 @@ use std::fs;
 use hive_status::problem::{Code, ProblemInfo};
 use hive_test_support::files::repo_root;
 
-/// What advice may quote without asking for a change: ways to look, and the name of a container.
-const NO_CHANGES: [&str; 3] = ["redis-hive status", "kubectl get pods", "redis"];
+/// The commands in the advice that change something. All others only look.
+const CHANGING_COMMANDS: [&str; 7] =
+    ["{restart}", "{redis-cli:", " delete ", " resume", " start-without ", " cutover", "rm -r"];
 
 /// Problems whose advice quotes a setting only to warn against changing it.
 const WARNINGS: [Code; 2] = [Code::NoLease, Code::NoQuorum];
 
+/// Problems whose steps need the scheduler or Helm, which these tests do not have.
+const NEED_KUBERNETES: [Code; 2] = [Code::SameMachine, Code::MembersConflict];
+
 fn asks_for_a_change(entry: &ProblemInfo) -> bool {
-    let mut quoted = entry.advice.split('`').skip(1).step_by(2);
-    quoted.any(|text| !NO_CHANGES.contains(&text)) && !WARNINGS.contains(&entry.code)
+    let changes = |line: &str| match line.split_once("$ ") {
+        Some((_, command)) => CHANGING_COMMANDS.iter().any(|it| command.contains(it)),
+        None => line.contains('`'),
+    };
+    entry.advice.iter().flat_map(|it| it.lines()).any(changes)
+        && ![WARNINGS, NEED_KUBERNETES].concat().contains(&entry.code)
 }
 
 /// The parts of `tests/hive` that name the problems whose advice is followed: the first
@@ -21,7 +29,8 @@ fn asks_for_a_change(entry: &ProblemInfo) -> bool {
 fn tested_parts() -> Vec<String> {
     let dir = repo_root().join("tests/hive");
     let mut parts = vec![fs::read_to_string(dir.join("advice.rs")).expect("the file exists")];
-    for file in fs::read_dir(dir).expect("the folder exists").flatten() {
+    let folders = [dir.join("helpers"), dir].map(|it| fs::read_dir(it).expect("the folder exists"));
+    for file in folders.into_iter().flatten().flatten() {
         let source = fs::read_to_string(file.path()).unwrap_or_default();
         let calls = source.split("follow_advice(").skip(1);
         parts.extend(calls.filter_map(|call| Some(call.split_once('|')?.0.to_owned())));

@@ -127,8 +127,8 @@ fn the_tables_of_flags_are_up_to_date() {
 fn a_row_has_flag_variable_default_and_meaning() {
     let tables = flag_tables();
     for row in [
-        "| `--heartbeat TIME` | `HIVE_HEARTBEAT` | `200ms` | Interval between messages to each other node |",
-        "| `--watch` |  | off | Repeat every second until interrupted. If the node dies, another one is asked |",
+        "| `--heartbeat TIME` | `HIVE_HEARTBEAT` | `200ms` | How often the sidecar sends a heartbeat to each of the other sidecars |",
+        "| `--watch` |  | off | Refresh the status every second until interrupted. If the sidecar stops answering, another one is asked |",
         "| `--base-port PORT` |  | `7000` |",
         "| `--witness[=true\\|false]` | `HIVE_WITNESS` | off |",
         "## `redis-hive explain`\n\nAs for [`status`](#redis-hive-status): `--http`.\n",
@@ -141,42 +141,39 @@ fn a_row_has_flag_variable_default_and_meaning() {
 
 // Problems
 
-fn problem_row(entry: &ProblemInfo) -> String {
-    let ProblemInfo { id: code, template: message, meaning, advice, docs_link: link, .. } = entry;
-    let message = message.replace("{}", "…");
-    let link = match *link {
+fn problem_section(entry: &ProblemInfo) -> String {
+    let ProblemInfo { id, template, code, severity, docs_link, .. } = entry;
+    let (message, level) = (template.replace("{}", "…"), severity.as_str());
+    let link = match *docs_link {
         "" => String::new(),
-        link => format!("; [more](../{link})"),
+        link => format!(" [More in the manual](../{link})."),
     };
-    format!("| `{code}` | {message} | {meaning} | {advice}{link} |\n")
+    format!("\n### `{id}`\n\n> {message}\n\n{}\nLevel: `{level}`.{link}\n", code.explanation())
 }
 
 fn problem_tables() -> String {
-    let mut tables = String::new();
+    let mut text = String::new();
     for (level, heading) in [
         (Severity::Outage, "Outages: clients cannot write"),
         (Severity::Risk, "Risks: one more failure may cost data or service"),
         (Severity::Notice, "Care: no risk yet"),
     ] {
-        write!(tables, "\n## {heading}\n\n").expect("a string has space");
-        tables.push_str("| code | message | meaning | what to do |\n|---|---|---|---|\n");
+        writeln!(text, "\n## {heading}").expect("a string has space");
         let of_hive = Code::entries().iter().filter(|entry| entry.code.occurs_in_hive());
-        tables.extend(of_hive.filter(|entry| entry.severity == level).map(problem_row));
+        text.extend(of_hive.filter(|entry| entry.severity == level).map(problem_section));
     }
     let of_cluster = Code::entries().iter().filter(|entry| entry.code.occurs_in_cluster());
     let (shared, own): (Vec<_>, Vec<_>) = of_cluster.partition(|it| it.code.occurs_in_hive());
-    let shared: Vec<String> = shared.iter().map(|entry| format!("`{}`", entry.id)).collect();
-    write!(
-        tables,
-        "\n## Redis Cluster\n\nA cluster reports the problems below, and these of a hive: {}.\n\n\
-         Where several messages share a code, the table sums them up. `status` puts the name of the \
-         pod in the place of `POD`.\n\n\
-         | level | code | message | meaning | what to do |\n|---|---|---|---|---|\n",
+    let shared: Vec<String> = shared.iter().map(|it| format!("[`{0}`](#{0})", it.id)).collect();
+    writeln!(
+        text,
+        "\n## Redis Cluster\n\nA cluster reports the problems below, and also these problems of a \
+         hive: {}.\n\nWhere several messages share a code, the message shown here sums them up.",
         shared.join(", ")
     )
     .expect("a string has space");
-    tables.extend(own.iter().map(|it| format!("| {} {}", it.severity.as_str(), problem_row(it))));
-    tables
+    text.extend(own.into_iter().map(problem_section));
+    text
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn help(query: &str) -> Help {
 fn every_problem_has_the_section_that_it_names() {
     for entry in Code::entries() {
         let text = help(&format!("problem={}", entry.id)).markdown;
-        assert!(text.contains(entry.advice), "{text}");
+        assert!(text.contains(&entry.code.explanation()), "{text}");
         assert_eq!(text.contains("From docs/"), !entry.docs_link.is_empty(), "{}", entry.docs_link);
     }
 }

@@ -56,6 +56,7 @@ fn every_field_of_a_status_is_listed_and_no_other() {
     let last_wait = Some(Outage::default());
     status.last_outage.clone_from(&last_wait);
     status.sync = Some(SyncReplicasStatus { last_wait, ..SyncReplicasStatus::default() });
+    status.missing = vec![Default::default()];
     status.stop = Some(Default::default());
     status.disk = Some(Default::default());
     status.restore_from = Some(RestoreFromStatus::default());

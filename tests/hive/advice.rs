@@ -158,7 +158,9 @@ fn commands_for_a_running_node_help() {
 
     assert_succeeds(cli_command(&hive, 1, &["pause"]));
     follow_advice(&mut hive, 1, Code::Paused, |hive| {
-        let args: Vec<&str> = advised_command(Code::Paused).split(' ').skip(1).collect();
+        let status = read_status(hive, 1);
+        let paused = problems_with(&status, Code::Paused).next().expect("the pause");
+        let args: Vec<&str> = paused.steps[0].commands[0].split(' ').skip(1).collect();
         assert_succeeds(cli_command(hive, 1, &args));
     });
 

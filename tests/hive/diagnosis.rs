@@ -181,8 +181,10 @@ fn full_volumes_are_named_before_the_wait_that_they_cause() {
         wait_for_problem(&hive, host, Code::WaitsForDisks, "n1 and n2 and n3");
         wait_for_first_problem(&hive, host, Code::DiskFull);
     }
-    fs::remove_file("/mnt/filler").expect("the file exists");
-    (1..=3).for_each(|host| hive.restart(host, NodePart::Redis));
+    follow_advice(&mut hive, 1, Code::DiskFull, |hive| {
+        fs::remove_file("/mnt/filler").expect("the file exists");
+        (1..=3).for_each(|host| hive.restart(host, NodePart::Redis));
+    });
     hive.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut hive, 1, &["key".to_owned()]);
 }

@@ -60,7 +60,7 @@ fn empty_nodes_wait_for_dns() {
     let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     hive.dns().set_fault(DnsFault::ServFail);
     (1..=3).for_each(|host| hive.start(host));
-    wait_for_first_problem(&hive, 1, Code::DnsFailing);
+    wait_for_first_problem(&hive, 1, Code::WaitsForDns);
     wait::holds_for("no node leads", SHORT_PEER_TIMEOUT + Duration::from_secs(1), || {
         (1..=3).all(|host| read_status(&hive, host).role != ReportedRole::Leader)
     });

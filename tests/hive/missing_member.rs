@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::dns::DnsFault;
 use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
@@ -112,7 +113,8 @@ fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() 
     for host in present {
         wait_for_first_problem(&hive, host, Code::StartsSoon);
         let status = run_cli(&hive, host, &["status"]).unwrapped();
-        let names_wait = status.contains(&format!(" s, without the disk of n{missing}. In reach"));
+        let names_wait =
+            status.contains(&format!(" s, without the volume of n{missing}. Available"));
         assert!(names_wait && !status.contains("start-without"), "{status}");
         let explanation = run_cli(&hive, host, &["explain"]).unwrapped();
         assert!(explanation.contains("Cause: the hive starts by itself in "), "{explanation}");
@@ -220,7 +222,7 @@ fn assert_status_names_the_missing_member(has_volumes: bool, role: Role) {
     for host in present {
         wait_for_first_problem(&hive, host, Code::WaitsForMembers);
         wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("epoch without n{dead}: "));
-        wait_for_problem(&hive, host, Code::WaitsForMembers, "confirms no write, even in sync");
+        wait_for_problem(&hive, host, Code::WaitsForMembers, "is new or has restarted");
     }
     follow_advice(&mut hive, present[0], Code::WaitsForMembers, |hive| {
         hive.start_with(4, &[&format!("--member-name=n{dead}")], &[]);
@@ -244,4 +246,62 @@ fn with_everysec_status_says_why_the_replica_in_sync_confirms_nothing() {
 #[ignore = "a part of `tests/run all`"]
 fn with_everysec_status_says_why_no_node_leads_after_the_master_has_restarted() {
     assert_status_names_the_missing_member(true, Role::Master);
+}
+
+/// DNS lists the pod of a dead machine until a person deletes that machine. The election forgets the
+/// pod 30 s later, while its successor may still be Pending.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_dead_machine_is_named_until_its_pod_is_replaced() {
+    let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
+    for host in 1..=3 {
+        let (pod, machine) =
+            (format!("--pod-name=n{host}"), format!("--machine-name=worker-{host}"));
+        let flags = [&DURABLE_FLAGS[..], &[&pod, &machine, "--namespace=shop"]].concat();
+        hive.start_with(host, &flags, &[]);
+    }
+    wait_until_healthy(&hive, &[1, 2, 3]);
+    let assert_is_named = |hive: &Hive, code, role: &str| {
+        wait_for_first_problem(hive, 1, code);
+        let text = run_cli(hive, 1, &["status"]).text;
+        for command in ["kubectl delete node worker-3\n", "kubectl -n shop delete pvc data-n3 "] {
+            assert!(text.contains(command), "{text}");
+        }
+        let row = text.lines().last().unwrap_or_default();
+        assert!(row.starts_with("  n3 ") && row.contains(role), "{text}");
+    };
+    hive.kill(3, NodePart::Both);
+    follow_advice(&mut hive, 1, Code::NodeSilent, |hive| {
+        assert_is_named(hive, Code::NodeSilent, "silent");
+        hive.dns().unlist(hive.ip(3));
+    });
+    wait::within("the address is forgotten", LONG_TIMEOUT, || {
+        read_status(&hive, 1).peers.len() == 1
+    });
+    assert_is_named(&hive, Code::MemberMissing, "missing");
+    follow_advice(&mut hive, 1, Code::MemberMissing, |hive| {
+        hive.start_with(4, &[&DURABLE_FLAGS[..], &["--pod-name=n3"]].concat(), &[]);
+    });
+    assert_eq!(read_status(&hive, 1).missing, []);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_member_that_starts_without_dns_does_not_report_the_others_as_missing() {
+    let Some(mut hive) = persistent_hive(&[]) else { return };
+    // The others must not find it, as if its pod had a new address.
+    hive.kill(3, NodePart::Both);
+    hive.dns().unlist(hive.ip(3));
+    wait::within("the address is forgotten", LONG_TIMEOUT, || {
+        [1, 2].iter().all(|host| read_status(&hive, *host).peers.len() == 1)
+    });
+    hive.dns().set_fault(DnsFault::ServFail);
+    hive.restart(3, NodePart::Both);
+    wait::until("Redis has loaded its volume", || read_status(&hive, 3).redis.stored);
+    wait_for_first_problem(&hive, 3, Code::WaitsForDns);
+    let text = run_cli(&hive, 3, &["status", "--all"]).text;
+    assert!(!text.contains("start-without") && !text.contains("missing"), "{text}");
+    hive.dns().list(hive.ip(3));
+    follow_advice(&mut hive, 3, Code::DnsFailing, |hive| hive.dns().set_fault(DnsFault::None));
+    wait_until_healthy(&hive, &[1, 2, 3]);
 }

@@ -233,7 +233,7 @@ fn the_min_replicas_of_redis_itself_is_awaited_and_reported() {
     }
     writer.stop().assert_no_errors();
     hive.kill(3 - agreed.master, NodePart::Both);
-    wait_for_problem(&hive, agreed.master, Code::NoReplicas, "0 of the 1");
+    wait_for_problem(&hive, agreed.master, Code::NoReplicas, "it has 0, and a write needs 1");
 }
 
 /// The restarted sidecar finds the 2 of the flag in Redis, and must still know the user's 1.
@@ -250,7 +250,7 @@ fn the_flag_never_lowers_min_replicas_below_the_configuration_of_redis() {
     let master = hive.wait_until_stable().master;
     wait_for_min_replicas(&hive, master, "2");
     all_but(master).into_iter().for_each(|host| hive.kill(host, NodePart::Both));
-    wait_for_problem(&hive, master, Code::NoReplicas, "0 of the 1");
+    wait_for_problem(&hive, master, Code::NoReplicas, "it has 0, and a write needs 1");
     wait_for_min_replicas(&hive, master, "1");
 }
 

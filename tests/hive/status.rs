@@ -169,7 +169,10 @@ fn every_node_reports_the_problem_of_one_node() {
                 })
         });
         let command = cli_command(&hive, host, &["status", "--all"]);
-        assert_refused(command, &format!("! the Redis of {unfenced} has no boot fence"));
+        assert_refused(
+            command,
+            &format!("! the Redis of {unfenced} was started without the boot fence"),
+        );
     }
 }
 

@@ -174,7 +174,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
             Code::RedisClosed,
             "protected-mode yes",
         ),
-        (5, &with_acl_file, Code::RedisClosed, "a rule `user default` in"),
+        (5, &with_acl_file, Code::RedisClosed, "or in the ACL file"),
     ];
     let local_addr = |host: u8| format!("127.0.0.{host}:{REDIS_PORT}");
     for (host, redis_args, ..) in restricted {

@@ -103,7 +103,7 @@ fn a_volume_of_an_earlier_life_waits_until_a_person_chooses() {
     (1..=3).for_each(|host| hive.restart(host, NodePart::Both));
     let holders = format!("n{} and n{} (401 keys)", others[0], others[1]);
     wait_for_problem(&hive, 1, Code::LineageConflict, &holders);
-    choose_data_of(&hive, others[0]);
+    follow_advice(&mut hive, 1, Code::LineageConflict, |hive| choose_data_of(hive, others[0]));
     wait_until_recorded(&hive, &[1, 2, 3]);
     assert_all_have_keys(&mut hive, 1, &keys);
 }
@@ -163,8 +163,13 @@ fn a_copy_that_cannot_be_kept_waits_until_a_person_discards_it() {
     restart_without(&mut hive, 3);
     fs::write(volume_of(&hive, 3).join("rescued"), "").expect("a file blocks the directory");
     hive.restart(3, NodePart::Both);
-    wait_for_problem(&hive, 3, Code::RescueBlocks, "`redis-hive start-without n3`");
-    wait::until("the copy is discarded", || run_cli(&hive, 1, &["start-without", "n3"]).success());
+    follow_advice(&mut hive, 3, Code::RescueBlocks, |hive| {
+        let status = run_cli(hive, 3, &["status", "--all"]).text;
+        assert!(status.contains(" redis-hive start-without n3\n"), "{status}");
+        wait::until("the copy is discarded", || {
+            run_cli(hive, 3, &["start-without", "n3"]).success()
+        });
+    });
     wait_until_recorded(&hive, &[3]);
     assert_all_have_keys(&mut hive, 3, &keys);
 }

@@ -477,7 +477,7 @@ def start_by_itself() -> None:
 def start_without_member() -> None:
     with outage_without_member() as (absent, present):
         wait_until("the hive says for which member it waits",
-                   lambda: f"waits for the disk of {absent}," in status_text(present))
+                   lambda: f"waits for the volume of {absent}," in status_text(present))
         time.sleep(VOLUME_WAIT + 10)
         if any(report["writes"] for report in query_apps("report").values()):
             sys.exit("FAILED: the hive began without a member")

@@ -183,7 +183,7 @@ fn fewer_shards_over_old_volumes_are_the_first_problem() {
     cluster.set_shards(3).unwrap();
     cluster.start_all();
     cluster.wait_for("the cause is named", |status| {
-        let cause = "shard 3 still has 4096 slots, but no nodes";
+        let cause = "shard 3 still has 4096 slots, but none of its";
         status.writable_slots == 12288
             && status.problems.first().is_some_and(|it| it.starts_with(cause))
     });

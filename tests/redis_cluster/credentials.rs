@@ -129,7 +129,8 @@ pub fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refus
         status.writable_slots == SLOT_COUNT && counts == [nodes; 2]
     });
     let (code, output) = cluster.run(0, &["status"]);
-    let parts = ["\n! shard0-0: the Redis at", "[redis-open]", "\n  -> ", "\n  see docs/"];
+    let parts =
+        ["\n! shard0-0: the Redis at", "[redis-open]", "\n  What to do\n", " Manual: docs/"];
     assert!(code == 1 && parts.iter().all(|part| output.contains(part)), "{output}");
     assert!(cluster.log(0, "hive.log").contains(PROBLEM));
 

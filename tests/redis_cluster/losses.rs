@@ -17,38 +17,27 @@ use crate::harness::{
 
 /// The beginning of each row of the manual's table, with the file and the name of its test.
 const TESTS_OF_ROWS: [(&str, &str, &str); 13] = [
-    ("rollout, drain, resize", "operations", "a_cluster_grows_and_replaces_a_master_under_load"),
-    ("a master's Redis dies", "failover", "a_master_that_dies_or_restarts_empty_is_replaced"),
-    ("a master's pod or machine dies", "failover", "pods_of_one_and_then_of_most_masters_die"),
-    ("a machine with half of the masters", "machines", "four_shards_survive_the_death_of_each"),
-    ("a master is cut off", "failover", "a_master_that_is_cut_off_loses_only_its_own_writes"),
-    (
-        "no replica is current when the master dies, with",
-        "losses",
-        "a_replica_that_was_suspended_waits",
-    ),
-    (
-        "no replica is current when the master dies, without",
-        "losses",
-        "a_takeover_by_an_old_copy_is",
-    ),
-    ("all pods of a shard die, and return", "outages", "total_outages_lose_no_acknowledged_write"),
-    ("the same, but the master's volume", "losses", "a_replica_outranks_an_old_snapshot"),
-    (
-        "the same, but a copy with keys has no record",
-        "versions",
-        "a_record_is_void_once_the_release",
-    ),
-    ("all pods of a shard die without", "failover", "a_shard_that_loses_all_copies_starts_empty"),
-    ("all pods of all shards die without", "losses", "a_cluster_that_begins_anew_shows"),
-    ("the target of a resize", "model/machines", "a_master_that_is_cut_off_with_a_new_batch"),
+    ("A rollout, a drain", "operations", "a_cluster_grows_and_replaces_a_master_under_load"),
+    ("A master's Redis dies", "failover", "a_master_that_dies_or_restarts_empty_is_replaced"),
+    ("A master's pod or Kubernetes", "failover", "pods_of_one_and_then_of_most_masters_die"),
+    ("A Kubernetes node with half", "machines", "four_shards_survive_the_death_of_each"),
+    ("A master is cut off", "failover", "a_master_that_is_cut_off_loses_only_its_own_writes"),
+    ("With volumes, a master dies", "losses", "a_replica_that_was_suspended_waits"),
+    ("Without volumes, a master dies", "losses", "a_takeover_by_an_old_copy_is"),
+    ("All pods of a shard die, and return", "outages", "total_outages_lose_no_acknowledged_write"),
+    ("All pods of a shard die, and the master's", "losses", "a_replica_outranks_an_old_snapshot"),
+    ("All pods of a shard die, and a volume", "versions", "a_record_is_void_once_the_release"),
+    ("All pods of a shard die without", "failover", "a_shard_that_loses_all_copies_starts_empty"),
+    ("All pods of all shards die without", "losses", "a_cluster_that_begins_anew_shows"),
+    ("A master that receives", "model/machines", "a_master_that_is_cut_off_with_a_new_batch"),
 ];
 
 #[test]
 fn each_row_of_the_table_of_losses_has_a_test() {
     let read = |path: &str| std::fs::read_to_string(repo_root().join(path)).expect(path);
-    let manual = read("docs/operate/cluster.md");
+    let manual = read("docs/reference/cluster.md");
     let (_, section) = manual.split_once("\n## What can be lost\n").expect("the section");
+    let section = section.split("\n## ").next().unwrap_or_default();
     let rows: Vec<&str> =
         section.lines().filter_map(|line| line.strip_prefix("| ")).skip(1).collect();
     assert_eq!(rows.len(), TESTS_OF_ROWS.len(), "{rows:#?}");
@@ -233,7 +222,7 @@ pub fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
         // No rights can be lent to a user that is on, so the shard must wait for a person.
         cluster.options.redis_conf = format!("user default on >other ~* +get\n{shop}");
         cluster.start_all();
-        cluster.wait_for_code(Code::LoadIncomplete, "Redis has skipped commands of its AOF");
+        cluster.wait_for_code(Code::LoadIncomplete, "Redis has skipped commands while loading");
         let status = cluster.wait_for_code(Code::ClusterDataWithheld, "waits for a person");
         assert_eq!(state_of(&status, cluster.nodes[master].ip), Some(NodeState::Closed));
         cluster.kill(&all);

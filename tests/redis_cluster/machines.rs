@@ -156,7 +156,7 @@ fn status_names_a_machine_whose_death_stops_the_cluster_before_and_in_the_outage
     settle(&mut cluster);
     let status = cluster.status().expect("a status").to_string();
     assert!(
-        status.contains("warning: the death of the machine a would stop the cluster"),
+        status.contains("warning: a failure of the machine a would stop the cluster"),
         "{status}"
     );
     let nodes = nodes_on(&cluster, "a");

@@ -173,7 +173,7 @@ fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
         let master = cluster.roles(shard).0;
         cluster.query::<()>(master, &["FUNCTION", "LOAD", LIBRARY]).unwrap();
         if shard == 0 {
-            cluster.wait_for_problem("differ in the library shop");
+            cluster.wait_for_problem("differ in the function library named shop");
         }
     }
     let large = format!(
@@ -183,7 +183,7 @@ fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
     );
     let master = cluster.roles(0).0;
     cluster.query::<()>(master, &["FUNCTION", "LOAD", &large]).unwrap();
-    cluster.wait_for_problem("differ in the library (more than 1 MiB)");
+    cluster.wait_for_problem("differ in the function library named (more than 1 MiB)");
     cluster.query::<()>(master, &["FUNCTION", "DELETE", "large"]).unwrap();
     cluster.grow_to_four();
     let (master, mut members) = cluster.roles(1);
@@ -206,12 +206,13 @@ fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy
     cluster.options.env.push(format!("HIVE_SHARDS_FILE={}", dir.write("shards", "4").display()));
     cluster.add_shard(3);
     cluster.start_all();
-    let status = cluster.wait_for_problem("wants 4 shards, not 3").to_string();
-    assert!(!status.contains("remove its nodes"), "{status}");
+    let status =
+        cluster.wait_for_problem("is set to 4 shards, while this sidecar is set to 3").to_string();
+    assert!(!status.contains("you can remove the shard"), "{status}");
     let (code, output) = cluster.run(0, &["cluster", "check-drained", "3"]);
     assert!(code == 1 && output.contains("a node wants 4 shards"), "{output}");
     dir.write("shards", "3");
-    cluster.wait_for("the shard may go", |it| it.to_string().contains("remove its nodes"));
+    cluster.wait_for("the shard may go", |it| it.to_string().contains("you can remove the shard"));
 
     let check = ["cluster", "check-drained", "3", "--before-rollout"];
     let members: Vec<usize> = (0..size / 3).collect();

@@ -1,6 +1,7 @@
 //! `redis-hive status`: fetches the status of a node and prints it as text or JSON, once or, with
 //! `--watch`, every second. `text` has the layout for people.
 
+mod problems;
 mod rollout;
 mod text;
 
@@ -10,10 +11,9 @@ use std::time::Duration;
 
 use hive_cluster::status::ClusterStatus;
 use hive_status::{Status, timestamp_now};
+pub(super) use problems::primary_cause;
 use text::{DetailLevel, StyledLine, cluster_lines, paint, render_status, status_lines};
-pub(super) use text::{
-    leader_changes, master_since, or_earlier, primary_cause, was_not_seen, writes_line,
-};
+pub(super) use text::{leader_changes, master_since, or_earlier, was_not_seen, writes_line};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -36,19 +36,22 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         return watch_status(&args).await;
     }
     let response = request_status(&args.http).await.map_err(node_api::node_unavailable)?;
+    let detail = if args.all { DetailLevel::All } else { DetailLevel::Brief };
     let status = match response.status {
         AnyStatus::Hive(status) => status,
         AnyStatus::Cluster(status) => {
             write_stdout(match args.json {
                 true => response.body.lines().map(|line| sanitize(line) + "\n").collect(),
-                false => paint(cluster_lines(&status, output_width()), use_colours(&io::stdout())),
+                false => paint(
+                    cluster_lines(&status, detail, output_width()),
+                    use_colours(&io::stdout()),
+                ),
             });
             // The error has no message, because the output already lists the problems.
             return if status.is_healthy() { Ok(()) } else { Err((EXIT_FAILED, String::new())) };
         }
     };
 
-    let detail = if args.all { DetailLevel::All } else { DetailLevel::Brief };
     let text = if args.json {
         response.body
     } else {
@@ -85,7 +88,7 @@ impl AnyStatus {
     fn lines(&self, detail: DetailLevel) -> Vec<StyledLine> {
         match self {
             AnyStatus::Hive(status) => status_lines(status, detail, output_width()),
-            AnyStatus::Cluster(status) => cluster_lines(status, output_width()),
+            AnyStatus::Cluster(status) => cluster_lines(status, detail, output_width()),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Formats a status as text.
 //!
 //! The first line says whether writes work. A summary of a healthy hive follows. Otherwise the page
-//! has the problems, each cause with its consequences and advice, then the table of all nodes, and
-//! with `--all` the details of the node that answered.
+//! has the problems, then the table of all nodes, and with `--all` the details of the node that
+//! answered.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,12 +10,12 @@ use hive_cluster::status::ClusterStatus;
 use hive_election::Cause;
 use hive_status::journal::{Transition, TransitionKind};
 use hive_status::node_names::{NodeDirectory, NodeNames};
-use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
-    Diagnosis, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
-    RouteKind, Status,
+    Mode, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, RouteKind,
+    Status,
 };
 
+use super::problems::{group_by_cause, group_problems, problem_lines};
 use crate::cli::terminal::{
     Column, TableLayout, TextStyle, format_bytes, format_count, format_millis, number_column,
     sanitize, text_column, truncate_line, wrap, wrap_with_label,
@@ -27,13 +27,6 @@ const MAX_SHOWN_TRANSITIONS: usize = 5;
 const DETAILS_INDENT: usize = 8;
 /// The column at which the values begin in the summary.
 const BRIEF_INDENT: usize = 10;
-/// The maximum number of root problems that are printed. Further ones are only counted, so that the
-/// table of nodes stays visible. `--json` has all.
-const MAX_CAUSES: usize = 8;
-/// Maximum number of consequences shown for each cause.
-const MAX_CONSEQUENCES: usize = 4;
-/// The advice that is printed for a problem reported by an older version, which sends no advice.
-const FALLBACK_ADVICE: &str = "see docs/operate/troubleshooting.md";
 /// The width of the `* ` that marks the leader's row.
 const LEADER_MARK_WIDTH: usize = 2;
 
@@ -74,7 +67,11 @@ pub(super) fn paint(lines: Vec<StyledLine>, colours: bool) -> String {
 }
 
 /// The page of a Redis Cluster. As in a hive, the problems follow the first line.
-pub(super) fn cluster_lines(status: &ClusterStatus, width: usize) -> Vec<StyledLine> {
+pub(super) fn cluster_lines(
+    status: &ClusterStatus,
+    detail: DetailLevel,
+    width: usize,
+) -> Vec<StyledLine> {
     let plain = |line: &str| (TextStyle::Plain, sanitize(line));
     if status.diagnosis.is_empty() {
         return status.to_string().lines().map(plain).collect();
@@ -84,7 +81,7 @@ pub(super) fn cluster_lines(status: &ClusterStatus, width: usize) -> Vec<StyledL
     for group in groups.iter_mut().filter(|it| status.warnings.contains(&it.cause.text)) {
         group.cause.text.insert_str(0, "warning: ");
     }
-    lines.splice(1..1, problem_lines(&groups, width));
+    lines.splice(1..1, problem_lines(&groups, detail, width));
     lines
 }
 
@@ -96,12 +93,11 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
         false if status.standby.is_some() => TextStyle::Plain,
         false => TextStyle::Bad,
     };
-    let first = wrap(&sanitize(&writes_line(status)), width).into_iter();
-    let mut lines: Vec<StyledLine> = first.map(|line| (style, line)).collect();
+    let first = wrap(&sanitize(&writes_line(status)), width).into_iter().map(|line| (style, line));
+    let mut lines = Vec::new();
     match detail {
         DetailLevel::Brief if groups.is_empty() => lines.extend(brief_lines(status, width)),
         _ => {
-            lines.extend(problem_lines(&groups, width));
             lines.extend(header_lines(status, groups.len(), width));
             lines.push(plain_line(""));
             lines.extend(node_table_lines(status, width));
@@ -111,10 +107,8 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
             }
         }
     }
-    lines
-        .into_iter()
-        .map(|(style, line)| (style, truncate_line(sanitize(&line).trim_end(), width)))
-        .collect()
+    let fit = |(style, line): StyledLine| (style, truncate_line(sanitize(&line).trim_end(), width));
+    first.chain(problem_lines(&groups, detail, width)).chain(lines.into_iter().map(fit)).collect()
 }
 
 /// Whether clients can write, as a sentence. A node that is cut off cannot speak for the others, so
@@ -148,6 +142,9 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> Vec<StyledLin
     ];
     if problems > 0 && status.master.is_some() {
         lines.push(plain_line(format!("replicas {}", replicas_summary(status).concat())));
+    }
+    if problems > 0 {
+        lines.push(plain_line(format!("mode {}", describe_mode(status))));
     }
     lines
 }
@@ -262,15 +259,20 @@ fn replicas_summary(status: &Status) -> Vec<String> {
 
 /// The mode, and what a failover can lose in it.
 fn describe_mode(status: &Status) -> String {
+    let mode = status.find_mode();
+    let name = mode.map_or("durable or persistent", Mode::as_str);
     match (&status.sync, status.quorum) {
         (Some(sync), _) if sync.needed > 0 => {
             let replicas = format_count(sync.needed.into(), "replica");
             let pending = if sync.in_force { "" } else { ", not yet in force" };
-            format!("durable{pending}: every write waits for {replicas}")
+            let disks = if mode == Some(Mode::Persistent) { " and the disks" } else { "" };
+            format!("{name}{pending}: every write waits for {replicas}{disks}")
         }
-        (Some(_), _) => "durable, but writes wait for no replica now".to_owned(),
-        (None, 0 | 1) => "available: a failover can lose the last writes".to_owned(),
-        (None, quorum) => format!("quorum of {quorum}: a failover can lose the last writes"),
+        (Some(_), _) => format!("{name}, but writes wait for no replica now"),
+        (None, 0 | 1) => format!("{name}: a failover can lose the last writes"),
+        (None, quorum) => {
+            format!("{name}, quorum of {quorum}: a failover can lose the last writes")
+        }
     }
 }
 
@@ -303,7 +305,7 @@ fn describe_backups(status: &Status) -> String {
         (None, None) => match peer_with("kept") {
             Some(peer) => format!("an overdue one at {peer}"),
             None if status.backup.is_some() || peer_with("able").is_some() => "none yet".to_owned(),
-            None => "off: no node has --backup-dir".to_owned(),
+            None => "off in the sidecars; uploads by a CronJob are not shown here".to_owned(),
         },
     }
 }
@@ -313,106 +315,6 @@ fn clients_summary(status: &Status) -> Vec<String> {
     let total = proxy.clients + proxy.read.map_or(0, |read| read.clients);
     let node = node_name(status, status.node);
     vec![format!("{total} at {node}"), "; all nodes: redis-hive clients".to_owned()]
-}
-
-/// The root cause of the most severe problem, or `None` if the hive is healthy. If the hive has no
-/// master, the result says why.
-pub(crate) fn primary_cause(status: &Status) -> Option<Diagnosis> {
-    group_problems(status).into_iter().next().map(|group| group.cause)
-}
-
-/// Groups the problems by cause, the most severe first.
-fn group_problems(status: &Status) -> Vec<ProblemGroup> {
-    // Older versions send no diagnosis, so it is inferred from other fields. A healthy standby site
-    // also has no diagnosis, but its refusal of clients must not be taken for a problem. Older
-    // versions are never standby sites.
-    let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
-    let problems =
-        if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() };
-    group_by_cause(problems)
-}
-
-/// The node sends each cause directly before its consequences.
-fn group_by_cause(problems: Vec<Diagnosis>) -> Vec<ProblemGroup> {
-    let mut groups: Vec<ProblemGroup> = Vec::new();
-    for problem in problems {
-        match groups.last_mut().filter(|_| problem.cause.is_some()) {
-            Some(group) => group.consequences.push(problem),
-            None => groups.push(ProblemGroup { cause: problem, consequences: Vec::new() }),
-        }
-    }
-    groups
-}
-
-/// Builds a diagnosis for an older node, which reports problems only as sentences, and does not
-/// report a missing master or waiting clients at all.
-fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
-    let mut inferred = Vec::new();
-    if status.master.is_none() {
-        inferred.push(Problem::new(Code::NoLeader, &[]));
-    }
-    match status.route {
-        RouteKind::Forward => {}
-        RouteKind::Hold => inferred.push(Problem::new(Code::ClientsHeld, &[&status.node])),
-        RouteKind::Refuse => inferred.push(Problem::new(Code::ClientsRefused, &[&status.node])),
-    }
-    let inferred = sort_by_cause(inferred);
-    let reported = status.problems.iter().map(|text| Diagnosis {
-        code: String::new(),
-        level: String::new(),
-        text: text.clone(),
-        means: String::new(),
-        advice: FALLBACK_ADVICE.to_owned(),
-        manual: None,
-        cause: None,
-        nodes: Vec::new(),
-    });
-    inferred.iter().map(Diagnosis::from).chain(reported).collect()
-}
-
-fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
-    let mut lines: Vec<StyledLine> =
-        groups.iter().take(MAX_CAUSES).flat_map(|group| group.lines(width)).collect();
-    if let Some(omitted) = groups.len().checked_sub(MAX_CAUSES + 1) {
-        lines.push((TextStyle::Bad, format!("! and {} more: --json has all", omitted + 1)));
-    }
-    lines
-}
-
-/// A problem that no other problem explains, and the problems that follow from it.
-struct ProblemGroup {
-    cause: Diagnosis,
-    consequences: Vec<Diagnosis>,
-}
-
-impl ProblemGroup {
-    /// The cause, what it means for clients, its consequences, and what to do.
-    fn lines(&self, width: usize) -> Vec<StyledLine> {
-        let indented = |style, mark: &str, text: &str| {
-            wrap_with_label(mark, mark.len(), text, width)
-                .into_iter()
-                .map(move |line| (style, line))
-        };
-        let cause = match self.cause.code.as_str() {
-            "" => self.cause.text.clone(),
-            code => format!("{} [{code}]", self.cause.text),
-        };
-        let mut lines: Vec<StyledLine> = indented(TextStyle::Bad, "! ", &cause).collect();
-        if !self.cause.means.is_empty() {
-            lines.extend(indented(TextStyle::Plain, "  ", &self.cause.means));
-        }
-        for consequence in self.consequences.iter().take(MAX_CONSEQUENCES) {
-            lines.extend(indented(TextStyle::Plain, "  so: ", &consequence.text));
-        }
-        if let Some(omitted) = self.consequences.len().checked_sub(MAX_CONSEQUENCES + 1) {
-            lines.push((TextStyle::Plain, format!("  so: {} more, see --json", omitted + 1)));
-        }
-        lines.extend(indented(TextStyle::Plain, "  -> ", &self.cause.advice));
-        if let Some(link) = &self.cause.manual {
-            lines.extend(indented(TextStyle::Faint, "  see ", link));
-        }
-        lines
-    }
 }
 
 /// The table of all nodes, with as many columns as fit into `width`.
@@ -443,13 +345,14 @@ fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
 }
 
 struct NodeRow {
-    ip: IpAddr,
+    /// The name, or else the address.
+    order: Result<String, IpAddr>,
     cells: Vec<String>,
     versions: String,
     is_leader: bool,
 }
 
-/// All nodes, sorted by address, so that the table does not depend on the node that answered.
+/// All nodes, sorted by name, so that a row keeps its place when its pod is missing or replaced.
 fn node_rows(status: &Status) -> Vec<NodeRow> {
     let directory = status.directory();
     // Ports are only shown if they differ.
@@ -463,7 +366,14 @@ fn node_rows(status: &Status) -> Vec<NodeRow> {
         redis: (status.role != ReportedRole::Witness).then_some(&status.redis),
         reach: Reachability::Reachable,
     };
-    let peers = status.peers.iter().map(|peer| {
+    let is_missing = |names: &NodeNames| status.missing.iter().any(|it| it.member == names.member);
+    let missing = status.missing.iter().map(|NodeNames { member, machine, .. }| NodeRow {
+        order: Ok(member.clone()),
+        cells: [member, "", machine, "missing", "-", "-", "-", "-"].map(String::from).into(),
+        versions: "redis-hive unknown".to_owned(),
+        is_leader: false,
+    });
+    let peers = status.peers.iter().filter(|peer| !is_missing(&peer.names)).map(|peer| {
         let summary = NodeSummary {
             names: &peer.names,
             role: peer.role,
@@ -476,8 +386,8 @@ fn node_rows(status: &Status) -> Vec<NodeRow> {
         summary.to_row(peer.addr.ip(), address, status, &directory)
     });
     let own = own.to_row(status.node, status.node.to_string(), status, &directory);
-    let mut rows: Vec<NodeRow> = std::iter::once(own).chain(peers).collect();
-    rows.sort_by(|a, b| (a.ip, &a.cells).cmp(&(b.ip, &b.cells)));
+    let mut rows: Vec<NodeRow> = std::iter::once(own).chain(peers).chain(missing).collect();
+    rows.sort_by(|a, b| (&a.order, &a.cells).cmp(&(&b.order, &b.cells)));
     rows
 }
 
@@ -537,7 +447,8 @@ impl NodeSummary<'_> {
         ];
         let versions =
             format!("redis-hive {}{}", or_unknown(self.version), redis_version.unwrap_or_default());
-        NodeRow { ip, cells, versions, is_leader: status.leader == Some(ip) }
+        let order = names.name(ip).map(str::to_owned).ok_or(ip);
+        NodeRow { order, cells, versions, is_leader: status.leader == Some(ip) }
     }
 }
 
@@ -773,7 +684,8 @@ mod tests {
 
     fn render_page(status: &Status) -> String {
         let page = render_status(status, DetailLevel::All, DEFAULT_WIDTH, false);
-        assert!(page.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH), "{page}");
+        let mut prose = page.lines().filter(|line| !line.starts_with("         kubectl "));
+        assert!(prose.all(|line| line.chars().count() <= DEFAULT_WIDTH), "{page}");
         assert!(!page.contains('\x1b'), "{page}");
         page
     }
@@ -872,17 +784,21 @@ mod tests {
             assert!(page.contains(expected), "{page}");
         };
         assert_shows(|it| it.backup = Some(Default::default()), "\nbackups   none yet\n");
-        assert_shows(|it| it.backup = None, "\nbackups   off: ");
+        assert_shows(|it| it.backup = None, "\nbackups   off in the sidecars");
         assert_shows(|it| it.peers[0].backups.push("kept".into()), "an overdue one at 10.0.0.1\n");
         assert_shows(|it| it.peers[1].backups.push("fresh".into()), "a recent one at 10.0.0.3\n");
         assert_shows(|it| it.disk = Some(Default::default()), "0 B, appendfsync everysec; ");
-        assert_shows(|it| it.quorum = 2, "\nmode      quorum of 2: ");
+        assert_shows(|it| it.quorum = 2, "\nmode      available, quorum of 2: ");
         assert_shows(
             |it| {
                 it.sync =
                     Some(SyncReplicasStatus { needed: 1, in_force: true, ..Default::default() })
             },
             "\nmode      durable: every write waits for 1 replica\n",
+        );
+        assert_shows(
+            |it| it.disk.iter_mut().for_each(|disk| disk.fsync_always = true),
+            "\nmode      persistent: every write waits for 1 replica and the disks\n",
         );
         assert_shows(|it| it.redis.imports = true, "\nimport    10.0.0.2 receives new data; ");
     }
@@ -922,25 +838,35 @@ mod tests {
         let paused = Problem::new(Code::Paused, &[&"`redis-hive resume`"]);
         let clocks = Problem::new(Code::ClocksDiffer, &[&"a", &7, &"b"]);
         let status = status_with_problems(vec![Problem::new(Code::NoLeader, &[]), clocks, paused]);
-        let page = render_page(&status);
-        assert!(
-            page.starts_with(
-                "Writes are down at 10.0.0.2.\n\
-                 ! paused: no failover until `redis-hive resume` [paused]\n\
-                \x20 if the master or its sidecar dies during a pause, no other Redis takes its\n\
-                \x20 place, and no replication link is repaired\n\
-                \x20 so: there is no leader: no Redis accepts writes\n\
-                \x20 -> `redis-hive resume` when the work is done, or if writes wait\n\
-                \x20 see docs/operate/maintenance.md#pause-failovers\n\
-                 ! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n"
-            ),
-            "{page}"
-        );
-        assert!(page.contains(": 2 problems\n"), "{page}");
-        assert!(
-            render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, true)
-                .contains("\x1b[31m! paused")
-        );
+        let page = render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, false);
+        let parts = [
+            "Writes are down at 10.0.0.2.\n! failovers are paused until ",
+            "\n  so: this sidecar knows no leader",
+            "\n  What this means\n    Someone has paused",
+            "\n  What to do\n    1. End the pause",
+            "\n         kubectl exec POD -c hive -- redis-hive resume\n    2. You are done",
+            "\n    Manual: docs/operate/maintenance.md#pause-failovers\n",
+            "\n! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n\n",
+            ": 2 problems\n",
+        ];
+        assert!(parts.map(|part| page.find(part).expect(&page)).is_sorted(), "{page}");
+        assert!(!page.contains("NTP") && render_page(&status).contains("NTP"), "only with --all");
+        let narrow = render_status(&status, DetailLevel::Brief, 30, true);
+        assert!(narrow.contains("\x1b[31m! failovers"), "{narrow}");
+        assert!(narrow.contains("kubectl exec POD -c hive -- redis-hive resume"), "{narrow}");
+    }
+
+    #[test]
+    fn a_missing_pod_keeps_its_row_and_its_place() {
+        let mut status = status_with_names();
+        status.missing = vec![status.peers[0].names.clone()];
+        for _ in ["the last heartbeat is still known", "it is forgotten"] {
+            let page = render_status(&status, DetailLevel::Nodes, 120, false);
+            let row: Vec<&str> = page.lines().nth(5).expect("a row").split_whitespace().collect();
+            assert_eq!(row[..3], ["redis-hive-7d9f8b6c5d-x0x4q", "worker-0", "missing"], "{page}");
+            assert_eq!(page.lines().count(), 8, "{page}");
+            status.peers.remove(0);
+        }
     }
 
     /// The text of a problem can contain any words, for example in the name of a directory. The
@@ -951,7 +877,7 @@ mod tests {
         for reason in ["/mnt/paused is full"].into_iter().chain(templates) {
             let problem = Problem::new(Code::RescueFails, &[&"10.0.0.2:6379", &reason]);
             let page = render_page(&status_with_problems(vec![problem]));
-            let advice = page.lines().find(|line| line.starts_with("  -> ")).expect("advice");
+            let (_, advice) = page.split_once("  What to do\n").expect("advice");
             assert!(advice.contains("--rescue-dir"), "{reason}: {advice}");
         }
     }
@@ -980,10 +906,15 @@ mod tests {
         status.problems = vec!["the sky falls".to_owned()];
         (status.master, status.route) = (None, RouteKind::Hold);
         let page = render_page(&status);
-        assert!(page.starts_with("Writes are down at 10.0.0.2.\n! there is no leader"), "{page}");
+        assert!(
+            page.starts_with("Writes are down at 10.0.0.2.\n! this sidecar knows no leader"),
+            "{page}"
+        );
         assert!(page.contains("\n  so: clients of 10.0.0.2 wait for a master\n"), "{page}");
         assert!(
-            page.contains("\n! the sky falls\n  -> see docs/operate/troubleshooting.md"),
+            page.contains(
+                "\n! the sky falls\n\n  What to do\n    see docs/operate/troubleshooting.md"
+            ),
             "{page}"
         );
         assert!(page.contains(": 2 problems\nmaster none, epoch 7\n"), "{page}");

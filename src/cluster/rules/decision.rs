@@ -216,21 +216,21 @@ pub enum Wait {
     RedisUnusable(String),
     #[error("Redis loads its data")]
     RedisLoading,
-    #[error(
-        "Redis knows the node {0} of another cluster, so the sidecar changes nothing: stop that \
-         node, and run CLUSTER FORGET on all nodes"
-    )]
+    #[error("Redis knows the node {0} of another cluster, so the sidecar changes nothing")]
     ForeignNode(NodeId),
     #[error(
-        "this node is new but has keys, and their slots have an owner, so it stays apart: start it \
-         with an empty volume, and without a backup to restore"
+        "this Redis is new, but has keys for slots that another master serves, so it stays apart"
     )]
     SlotsOwnedElsewhere,
-    #[error("all members of all shards must answer, and want the same number of shards")]
+    #[error("the sidecar waits until it has heard from all others")]
     AllNodes,
-    #[error("all members of shard {0} must answer and load their data: any may have the best copy")]
+    #[error(
+        "all members of shard {0} must answer and load their data, because any of them may have the newest data"
+    )]
     AllMembers(Shard),
-    #[error("the shard waits for a person, because {0} may have more data than it has loaded")]
+    #[error(
+        "the shard waits for a person, because the volume of {0} may have more data than Redis has loaded"
+    )]
     Withheld(String),
     #[error(
         "the shard waits for a person: nothing shows whether the disk of {master} or the memory of \
@@ -246,11 +246,11 @@ pub enum Wait {
          data of the shard"
     )]
     Flushed,
-    #[error("this master stays closed until it has met most of the masters")]
+    #[error("this master accepts no clients until it is connected to most of the other masters")]
     NoMajority,
-    #[error("this node does not know the owners of all slots yet")]
+    #[error("this Redis does not know yet which masters serve all the slots")]
     UnknownOwners,
-    #[error("this node and {0} must learn over the bus whether the other announces a name")]
+    #[error("this Redis and {0} have not exchanged their host names yet")]
     Hostnames(String),
     #[error(
         "DNS may still have the previous address of this new replica: until --hostname-ttl has \
@@ -258,20 +258,20 @@ pub enum Wait {
     )]
     StaleDns,
     #[error(
-        "another node may have a wrong epoch for this shard, so this master is about to take a new one"
+        "another Redis may have outdated information about this shard, so this master is about to announce its slots again"
     )]
     WrongEpoch,
-    #[error("this node has not met all others yet")]
+    #[error("this Redis is not connected to all others yet")]
     Meeting,
-    #[error("{0} has the running copy")]
+    #[error("waits for {0}, which has kept running and has the newer data")]
     RunningCopy(String),
-    #[error("{0} has the best copy, and will be the master")]
+    #[error("{0} has the newest data, and will be the master")]
     BetterCopy(String),
-    #[error("another node claims slots of this node")]
+    #[error("another master also announces some slots of this one")]
     SlotsDisputed,
-    #[error("Cluster does not suspect the former master yet")]
+    #[error("Redis Cluster has not marked the former master as failing yet")]
     FormerMaster,
-    #[error("about to claim {} slots", .0.len())]
+    #[error("about to take ownership of {} slots", .0.len())]
     AboutToClaim(Slots),
     #[error("the sync with the master is not complete")]
     Sync,
@@ -280,7 +280,7 @@ pub enum Wait {
          full sync, so it cannot take over"
     )]
     Behind,
-    #[error("the masters must learn of this replica")]
+    #[error("not all masters know this replica yet")]
     UnknownToMasters,
     #[error("the replicas compare their data when the last writes of the master have arrived")]
     StreamRuns,
@@ -288,11 +288,11 @@ pub enum Wait {
     Vote,
     #[error("the master is dead: most masters must vote, or all members of the shard must answer")]
     VoteOrAllMembers,
-    #[error("the master is silent, but other nodes still reach it")]
+    #[error("this replica cannot reach its master, but other Redis servers still can")]
     MasterUnreachable,
     #[error(
-        "half of the masters are silent{0}: this replica takes over as soon as they must have \
-         stopped"
+        "half of the masters are silent{0}: this replica takes over as soon as they can no \
+         longer be accepting writes"
     )]
     HalfSilent(Machines),
     #[error("no majority of the masters can vote, so the shard waits for the silent ones{0}: {1}")]
@@ -301,7 +301,7 @@ pub enum Wait {
     Switchover(Shard),
     #[error("slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4")]
     ServerTooOld,
-    #[error("slots move when shard {0} has all its copies in sync, and none stops")]
+    #[error("slots move when shard {0} has all its replicas in sync, and none is shutting down")]
     ShardIncomplete(Shard),
     #[error(
         "slot {0} is marked as migrating or importing, as after an interrupted reshard by hand, so \

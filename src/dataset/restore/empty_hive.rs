@@ -104,7 +104,9 @@ fn problem(search: &Search, me: NodeId) -> Option<Problem> {
             };
             Some(Problem::new(Code::OtherBackups, &[&node.ip, &names]))
         }
-        FirstData::BackupGone => awaited("a node had it, and no node has it now"),
+        FirstData::BackupGone => {
+            awaited("the sidecar that had the file is gone, or can no longer read it")
+        }
         FirstData::Backup { .. }
         | FirstData::Unknown(_)
         | FirstData::Disk(_)

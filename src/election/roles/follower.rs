@@ -74,8 +74,7 @@ impl Election {
         match follow_obstacle(&self.facts, &leadership) {
             Some(FollowObstacle::ProtectedLineage) => {
                 let reason = format!(
-                    "the local copy has another history and more data than the copy of {leader}: \
-                     not following it",
+                    "the local Redis has another history and more data than the Redis of {leader}",
                     leader = leadership.leader
                 );
                 self.report_wait_reason(WaitKind::LineageConflict.with_text(reason));

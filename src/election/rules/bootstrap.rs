@@ -119,8 +119,9 @@ pub(crate) fn require_no_peer_data(facts: &Facts) -> Result<(), WaitReason> {
             return Err(WaitKind::Node.with_text(format!("{node} has not reported its copy yet")));
         };
         if heartbeat.copy.is_some_and(|copy| copy.has_data()) {
-            return Err(WaitKind::Node
-                .with_text(format!("the local Redis is empty, and {node} has a copy")));
+            return Err(
+                WaitKind::Node.with_text(format!("the local Redis is empty, and {node} has data"))
+            );
         }
     }
     Ok(())
@@ -143,9 +144,8 @@ fn require_no_redis_data(facts: &Facts) -> Result<(), WaitReason> {
             && !is_abandoned(&info)
             && (listed.contains(&addr) || facts.belongs_to_hive(addr, &info))
         {
-            return Err(WaitKind::Node.with_text(format!(
-                "the local Redis is empty, and the Redis at {addr} has a copy"
-            )));
+            return Err(WaitKind::Node
+                .with_text(format!("the local Redis is empty, and the Redis at {addr} has data")));
         }
     }
     Ok(())

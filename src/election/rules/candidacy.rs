@@ -76,14 +76,16 @@ fn require_electable(facts: &Facts, sync: &SyncReplicas, lease: &Lease) -> Resul
         });
     }
     if lease.vote_blocked_until(facts, facts.settings.me).is_some() {
-        return Err(WaitKind::LocalNode.with_text("an earlier leader may still have a lease"));
+        return Err(
+            WaitKind::LocalNode.with_text("the previous leader may still be serving clients")
+        );
     }
     if has_master {
         return Ok(());
     }
     let failed = facts.orders.promotion_failed_within(PROMOTION_RETRY_DELAY, facts.now());
     Err(WaitKind::LocalNode.with_text(match facts.local.responsive_copy().map(|it| it.state) {
-        _ if lease.is_held(facts) => "the last lease of this node has not ended yet",
+        _ if lease.is_held(facts) => "its own previous leadership has not expired yet",
         _ if facts.settings.witness => "no node with a copy is reachable",
         _ if failed => "the local Redis could not be promoted in the last attempt",
         None if facts.local.is_responsive() => "the local Redis has discarded its data",

@@ -60,13 +60,13 @@ pub(crate) fn require_disks(
         _ if present.iter().any(|(_, copy)| copy.has_data()) => return Ok(()),
         // The site would serve clients with these keys, although no person has promoted it.
         1.. if facts.settings.is_standby_site => format!(
-            "this standby site has no record, and the keys on the volume of {} may be its copy \
+            "this standby site has no state file, and the keys on the volume of {} may be its copy \
              of the first site: name that member to `redis-hive start-without` to copy the \
              first site again, or remove --standby-of to serve these keys",
             rivals.join(" and ")
         ),
         2.. => format!(
-            "the volumes of {} have data but no record of its age: \
+            "the volumes of {} have data of unknown age: \
              name all but the newest to `redis-hive start-without`",
             rivals.join(" and ")
         ),

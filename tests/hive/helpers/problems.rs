@@ -64,7 +64,8 @@ pub fn follow_advice(hive: &mut Hive, host: u8, code: Code, act: impl FnOnce(&mu
 
 /// The first command or setting that the advice for a problem quotes.
 pub fn advised_command(code: Code) -> &'static str {
-    code.entry().advice.split('`').nth(1).expect("the advice quotes something")
+    let quoted = |line: &&'static str| line.split('`').nth(1);
+    code.entry().advice.iter().find_map(quoted).expect("the advice quotes something")
 }
 
 /// Waits until a node has logged the beginning of a problem.

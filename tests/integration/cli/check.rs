@@ -424,14 +424,14 @@ async fn expiring_and_expired_certificates_are_reported() {
     let redis = tls_redis(&binary, &files);
     let report = check_tls(&redis, &files).await;
     report.assert_has("warn", "tls.certificate", "--redis-cert expires in 3 days");
-    report.assert_has("warn", "tls.certificate", "renew it");
+    report.assert_has("warn", "tls.certificate", "a renewed certificate");
 
     files.swap(&cert_file_contents(&authority.pem, &authority.identity_valid_for(&[], -2)));
     // This makes Redis reload its files.
     redis.config_set("tls-cert-file", &files.path("cert.pem").to_string_lossy());
     let report = check_tls(&redis, &files).await;
     report.assert_has("bad", "tls.refused", "its certificate has expired");
-    report.assert_has("bad", "tls.refused", "renew it");
+    report.assert_has("bad", "tls.refused", "a renewed certificate");
 }
 
 #[tokio::test]
@@ -440,6 +440,6 @@ async fn a_server_without_tls_is_reported() {
     let authority = CertificateAuthority::new("test CA");
     let files = SecretMount::new(&cert_file_contents(&authority.pem, &authority.identity(&[])));
     let report = check_tls(&redis, &files).await;
-    let cause = "`--redis-tls` is set and the port does not use TLS";
+    let cause = "the sidecar uses TLS (`--redis-tls`) and Redis does not";
     assert!(report.0.iter().any(|it| it.level == "bad" && it.why.contains(cause)), "{report:#?}");
 }

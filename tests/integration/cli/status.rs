@@ -32,7 +32,10 @@ async fn problems_are_printed_first_and_make_the_command_fail() {
     node.set_status(|status| status.problems = vec!["Redis ran away".to_owned()]);
     let text = run_cli(&["status", &node.http_flag()], &[]).await;
     assert_eq!(text.code, Some(1));
-    assert!(text.stdout.starts_with("Writes work.\n! Redis ran away\n  -> "), "{text:?}");
+    assert!(
+        text.stdout.starts_with("Writes work.\n! Redis ran away\n\n  What to do\n"),
+        "{text:?}"
+    );
     let json = run_cli(&["status", "--json", &node.http_flag()], &[]).await;
     assert_eq!((json.code, &*json.stderr), (Some(1), "redis-hive: degraded: Redis ran away\n"));
     assert!(json.stdout.starts_with('{'), "{json:?}");

@@ -436,6 +436,7 @@ impl World {
             warning: None,
             notes: Vec::new(),
             problems: Vec::new(),
+            has_just_changed: false,
             master_change: None,
         };
         self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));

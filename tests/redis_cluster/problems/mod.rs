@@ -34,6 +34,11 @@ fn provocation(code: Code) -> Provocation {
     use Code::*;
     use Provocation::{AtServers, InReports, InTest};
     match code {
+        ClusterDnsFails => InReports(|it| {
+            (1..6).for_each(|pod| it.pods[pod].error = Some(FetchError::NoAnswer));
+            it.make_new(0);
+            it.is_without_dns = true;
+        }),
         ClusterRolloutStuck => InReports(|it| replace_highest_pods(it, &FetchError::NoAnswer)),
         ClusterShardRemoved => InReports(|it| {
             it.want_shards(2);
@@ -255,16 +260,64 @@ fn a_shard_that_waits_names_the_missing_pod_first_with_a_warning_before_the_comm
     let status = reports.settle();
     assert_eq!(codes(&status), [Code::ClusterPodMissing, Code::ClusterWaitsForMember]);
     let cause = &status.diagnosis[0];
-    assert!(cause.text.ends_with("because shop-1-1 does not answer"), "{cause:?}");
+    let machine = &reports.pods[3].report.machine;
+    let text = format!("shop-1-1 does not answer. It last ran on the Kubernetes node {machine}");
+    assert!(cause.text.ends_with(&text), "{cause:?}");
+    assert!(status.to_string().contains("shop-1-1 (missing)"), "{status}");
     let steps = [
         "kubectl describe pod shop-1-1`",
-        "lose the writes",
-        "switched off for good",
-        "kubectl delete node",
+        "powered off",
+        &format!("kubectl delete node {machine}`"),
+        "loses any data",
         "kubectl delete pvc data-shop-1-1 ",
     ];
     let positions = steps.map(|step| cause.advice.find(step).expect(step));
     assert!(positions.is_sorted(), "{cause:?}");
+}
+
+fn provoke(code: Code) -> Reports {
+    let Provocation::InReports(provoke) = provocation(code) else { panic!("{code:?}") };
+    let mut reports = Reports::healthy();
+    provoke(&mut reports);
+    reports
+}
+
+#[test]
+fn a_pod_without_dns_claims_nothing_about_the_others() {
+    let status = provoke(Code::ClusterDnsFails).settle();
+    assert_eq!(codes(&status), [Code::ClusterDnsFails]);
+    assert_eq!(status.overview(), ["shop: the state of the cluster is not known here"]);
+    // With a volume, the pod finds the others in the table of its Redis.
+    let mut reports = Reports::healthy();
+    reports.is_without_dns = true;
+    assert!(reports.settle().is_healthy());
+}
+
+#[test]
+fn a_normal_wait_is_progress_until_it_lasts_and_a_fault_never_is() {
+    use Code::*;
+    let waits = [ClusterShortWait, ClusterReplicaBehind, ClusterResizeWaits, ClusterShardsDiffer];
+    for code in waits.into_iter().chain([ClusterPodMissing, ClusterNoRoom, ClusterRedisSilent]) {
+        for is_new in [true, false] {
+            let mut reports = provoke(code);
+            reports.pods.iter_mut().for_each(|pod| pod.report.has_just_changed = is_new);
+            let status = reports.run_until(code);
+            let mut causes = status.diagnosis.iter().filter(|it| it.cause.is_none());
+            assert_eq!(
+                causes.all(|it| it.in_progress),
+                is_new && waits.contains(&code),
+                "{status}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_choice_between_a_disk_and_a_replica_never_deletes_the_pod_of_the_master() {
+    let status = provoke(Code::ClusterIncomparable).run_until(Code::ClusterIncomparable);
+    for problem in status.diagnosis.iter().filter(|it| it.code == "cluster-incomparable") {
+        assert!(problem.advice.contains("`kubectl delete pod shop-0-1`"), "{problem:?}");
+    }
 }
 
 #[test]
@@ -280,9 +333,7 @@ fn no_slots_move_while_a_replica_of_the_target_has_everysec() {
 /// Such a replica waits for the disk of its master, so the master must not wait for it in turn.
 #[test]
 fn a_master_does_not_leave_its_shard_to_a_replica_of_an_older_version() {
-    let Provocation::InReports(provoke) = provocation(Code::ClusterIncomparable) else { panic!() };
-    let mut reports = Reports::healthy();
-    provoke(&mut reports);
+    let mut reports = provoke(Code::ClusterIncomparable);
     reports.pods[1].report.version = 1;
     let status = reports.settle();
     assert!(!status.problems.iter().any(|it| it.starts_with("shop-0-0: ")), "{status}");
@@ -302,9 +353,7 @@ fn each_missing_pod_explains_only_the_waits_of_its_own_shard() {
 #[test]
 fn a_missing_pod_is_the_cause_of_a_lost_majority_and_of_a_resize_that_waits() {
     for consequence in [Code::ClusterNoMajority, Code::ClusterWaitsForAll] {
-        let Provocation::InReports(provoke) = provocation(consequence) else { panic!() };
-        let mut reports = Reports::healthy();
-        provoke(&mut reports);
+        let mut reports = provoke(consequence);
         let status = reports.settle();
         assert_eq!(codes(&status)[..2], [Code::ClusterPodMissing, consequence], "{status}");
     }
@@ -316,7 +365,8 @@ fn no_name_is_guessed_for_a_member_of_a_shard_that_is_not_numbered() {
         let mut reports = Reports::healthy();
         reports.pods[renamed].report.member = "alpha".into();
         reports.kill(3);
-        let problem = "shard 1 has 1 of 2 copies in service, because a member does not answer";
+        let problem =
+            "shard 1 has 1 of its 2 Redis servers in service, because a member does not answer";
         assert_eq!(reports.settle().problems, [problem]);
     }
 }
@@ -328,8 +378,8 @@ fn a_stuck_rollout_names_the_pods_to_delete_but_a_dead_machine_does_not() {
         replace_highest_pods(&mut reports, &error);
         let status = reports.settle();
         let (cause, consequences) = status.diagnosis.split_first().expect("a problem");
-        assert!(cause.advice.ends_with("`kubectl delete pod shop-0-0 shop-1-0 shop-2-0`"));
-        let manual = "docs/operate/cluster.md#a-rollout-that-does-not-finish";
+        assert!(cause.advice.ends_with("`kubectl delete pod shop-0-0 shop-1-0 shop-2-0`."));
+        let manual = "docs/cluster/troubleshooting.md#a-rollout-that-does-not-finish";
         assert_eq!(cause.manual.as_deref(), Some(manual));
         assert!(consequences.iter().all(|it| it.cause.is_some()), "{status}");
     }

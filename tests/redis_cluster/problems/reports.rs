@@ -2,15 +2,18 @@
 //! so a fault stays as the test has made it.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hive_cluster::decider::{Decider, TURN};
 use hive_cluster::identity::{ClusterName, Shard};
 use hive_cluster::report::{Link, MigrationSide, REPORT_VERSION, RedisState, Report, Server};
 use hive_cluster::slots::{Slots, layout};
-use hive_cluster::status::ClusterStatus;
+use hive_cluster::status::{ClusterStatus, LocalKnowledge};
 use hive_cluster::table::{Health, Node, Role, Table};
 use hive_cluster::{FetchError, Survey};
+use hive_status::advice::{Installation, KnownNode};
+use hive_status::node_names::NodeNames;
 use hive_status::problem::Code;
 
 const NODES_PER_SHARD: usize = 2;
@@ -20,6 +23,7 @@ const MAX_TURNS: usize = 100;
 
 /// Three shards. Pod `2 * I` is the master `shop-I-0`, and the next pod is its replica `shop-I-1`.
 pub struct Reports {
+    pub is_without_dns: bool,
     pub pods: Vec<Pod>,
     now: Duration,
 }
@@ -110,12 +114,14 @@ impl Reports {
                 warning: None,
                 notes: Vec::new(),
                 problems: Vec::new(),
+                has_just_changed: false,
                 master_change: None,
             },
             error: None,
             decider: Decider::new(name(), NODES_PER_SHARD, Duration::from_secs(1)),
         };
-        let mut reports = Reports { pods: (0..6).map(pod).collect(), now: Duration::ZERO };
+        let mut reports =
+            Reports { is_without_dns: false, pods: (0..6).map(pod).collect(), now: Duration::ZERO };
         let status = reports.settle();
         assert!(status.is_healthy() && status.diagnosis.is_empty(), "{status}");
         reports
@@ -182,7 +188,19 @@ impl Reports {
             survey.insert(report.ip, pod.error.clone().map_or(Ok(report), Err));
         }
         let me = survey.values().flatten().next().expect("a sidecar answers");
-        ClusterStatus::new(me, NODES_PER_SHARD, &survey)
+        let machines = reports.iter().map(|it| (it.member.clone(), it.machine.clone()));
+        let local = LocalKnowledge {
+            machines: Arc::new(machines.collect()),
+            is_without_dns: self.is_without_dns,
+        };
+        let names = NodeNames {
+            member: me.member.clone(),
+            pod: me.member.clone(),
+            machine: me.machine.clone(),
+        };
+        let installation =
+            Installation { me: KnownNode { ip: Some(me.ip), names }, ..Default::default() };
+        ClusterStatus::new(me, NODES_PER_SHARD, &survey, &local, &installation)
     }
 
     /// The status after all waits that end by themselves.

@@ -135,7 +135,7 @@ fn deleting_the_pods_that_status_names_ends_a_rollout_to_another_secret() {
         let (code, output) = cluster.run(1, &["status"]);
         let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
         let advice = "`kubectl delete pod shard0-0 shard1-0 shard2-0` \
-            see docs/operate/cluster.md#a-rollout-that-does-not-finish";
+            see docs/cluster/troubleshooting.md#a-rollout-that-does-not-finish";
         (code == 1 && words.contains(advice)).then_some(()).ok_or(output)
     });
     cluster.kill(&lowest);
