@@ -37,6 +37,7 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     // The new shard has no nodes, so the resize stays at its beginning.
     cluster.set_shards(4).unwrap();
     wait_for_text(&mut browser, "#resize", "4,096 still have to move");
+    wait_for_text(&mut browser, "#machines", "shard3-1: missing");
     assert_eq!(browser.eval("document.querySelector('#resize-bar').value"), 12288);
     for node in cluster.all() {
         if cluster.nodes[node].shard == 2 {

@@ -29,6 +29,13 @@ async function poll() {
   setTimeout(poll, POLL_MS);
   showLink(next === null);
   if (next === null) return;
+  // A sidecar without DNS knows nothing about the shards.
+  next.unknown = next.diagnosis.some((it) => it.code === 'cluster-dns-fails');
+  if (next.unknown) next.shards = [];
+  for (const { nodes, missing } of next.shards) {
+    nodes.push(...missing.map(({ member, machine }) => ({ name: member, machine, state: 'missing', address: '' })));
+    nodes.sort((a, b) => a.name.localeCompare(b.name));
+  }
   [status, answeredAt] = [next, Date.now()];
   setText(find('name'), status.name);
   setText(find('where'), `Redis Cluster of ${count(status.wanted_shards, 'shard')}`);
@@ -62,21 +69,25 @@ function showLink(lost) {
     const host = address.includes(':') ? `[${address}]` : address;
     return el('li', {}, el('a', { href: `http://${host}:${location.port || 6391}/` }, name));
   };
-  setChildren(find('lost-links'), ...nodes().filter((node) => node.address !== location.hostname).map(link));
+  setChildren(find('lost-links'), ...nodes().filter((node) => node.address && node.address !== location.hostname).map(link));
 }
 
 function showProblems() {
-  const { problems, warnings } = status;
+  const { warnings } = status;
+  const causes = byCause(status.diagnosis);
+  const waits = causes.filter((it) => it.inProgress);
+  const problems = status.problems.filter((text) => !waits.some((it) => it.text === text || it.effects.includes(text)));
   const down = SLOTS - status.writable_slots;
   const state = down > 0 ? 'bad' : problems.length + warnings.length > 0 ? 'warn' : 'good';
   const mark = { good: '✓', warn: '▲', bad: '✕' }[state];
   const writes = down > 0 ? `${number(down)} of ${number(SLOTS)} slots take no writes` : 'All slots take writes';
-  const words = [`${mark} ${writes}`, problems.length > 0 ? count(problems.length, 'problem') : 'no problems'];
+  const words = [`${mark} ${status.unknown ? 'The state of the cluster is not known here' : writes}`, problems.length > 0 ? count(problems.length, 'problem') : 'no problems'];
   if (warnings.length > 0) words.push(count(warnings.length, 'warning'));
   find('problems').dataset.state = state;
   setText(find('summary'), words.join(' · '));
   document.title = `${words.join(' · ')} · ${status.name}`;
-  listProblems(find('problem-list'), byCause(status.diagnosis));
+  const progress = waits.map((it) => ({ text: `In progress: ${it.text}`, outage: false, means: '', steps: [], effects: [], codes: [] }));
+  listProblems(find('problem-list'), [...causes.filter((it) => !it.inProgress), ...progress]);
 }
 
 function showResize() {

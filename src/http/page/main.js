@@ -130,7 +130,7 @@ function showLink() {
   const node = status === null ? 'this node' : status.node;
   setText(find('lost-since'), `The last answer of ${node} came at ${clockTime(link.since)}. The page keeps trying.`);
   document.title = `✕ no answer for ${duration(since)}`;
-  const others = status === null ? [] : model.nodes(status).filter((it) => !it.own && !it.noSidecar);
+  const others = status === null ? [] : model.nodes(status).filter((it) => !it.own && !it.noSidecar && !it.missing);
   // Nodes that were reachable come first.
   others.sort((a, b) => a.silent - b.silent);
   syncList(find('lost-links'), others, () => el('li', {}, el('a')), (item, it) => {
@@ -174,6 +174,7 @@ function showAnswers(all, history) {
   setText(find('why'), `${change}${why}`);
   const lost = model.loss(transition);
   setText(find('loss'), status.master === null ? '–' : lost.words).dataset.state = lost.state;
+  setText(find('mode'), status.mode ?? 'durable or persistent');
   if (status.sync) {
     const copies = model.copies(status.sync);
     /** @type {HTMLElement} */ (find('copies').parentElement).hidden = false;
@@ -183,7 +184,7 @@ function showAnswers(all, history) {
   setText(find('memory'), used.words).dataset.state = used.state;
   setText(find('keys'), master?.redis?.keys === undefined ? 'unknown' : master.redis.keys.toLocaleString('en'));
   const backup = model.backup(status);
-  setText(find('backup'), backup ?? 'backups are off');
+  setText(find('backup'), backup ?? 'none by the sidecars');
   // The last known state does not show what is safe now.
   setText(find('drain'), link.state === 'lost' ? UNKNOWN : model.drainWords(all));
   const { proxy } = status;
@@ -203,7 +204,7 @@ function nodeRow(it) {
     'data-label': name,
   });
   const row = el('tr', { role: 'row' }, ...COLUMNS.map(cell));
-  row.firstChild.append(it.own || it.noSidecar ? el('span') : el('a'), el('small', { class: 'quiet' }));
+  row.firstChild.append(it.own || it.noSidecar || it.missing ? el('span') : el('a'), el('small', { class: 'quiet' }));
   return row;
 }
 
@@ -220,7 +221,7 @@ function showNodes(all) {
     setText(redis, `${model.MARKS[it.state]} ${it.words}`);
     setText(lag, it.master || it.redis === null ? '–' : bytes(it.lag));
     const silent = Number.isFinite(it.silentMs) ? ago(it.silentMs) : 'never';
-    setText(heard, it.own || it.noSidecar ? '–' : silent);
+    setText(heard, it.own || it.noSidecar || it.missing ? '–' : silent);
     const advice = link.state === 'lost' ? null : model.canDrain(it, all);
     setText(safe, advice === null ? UNKNOWN : `${advice.safe ? 'yes' : 'no'}: ${advice.why}`);
     safe.dataset.state = advice?.safe ? 'good' : 'warn';

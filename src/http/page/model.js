@@ -40,7 +40,7 @@ function rememberNames(all) {
   }
 }
 
-/** All nodes by address, and the master if it has no sidecar. */
+/** All nodes by name, and the master if it has no sidecar. */
 export function nodes(status) {
   const own = node(status, {
     ip: status.node,
@@ -53,14 +53,17 @@ export function nodes(status) {
     silentMs: 0,
     reachable: true,
   });
-  const peers = status.peers.map((peer) => {
+  // A missing member has no address, so its name stands in for one.
+  const missing = status.missing.map((names) => node(status, { ip: names.member, names, role: 'missing', redis: null, silentMs: Infinity }));
+  const peers = status.peers.filter((peer) => !missing.some((it) => it.ip === peer.names?.member)).map((peer) => {
     const { ip } = splitAddr(peer.addr);
     const role = peer.role ?? 'unknown';
     const silentMs = peer.last_heard_ms ?? Infinity;
     return node(status, { ...peer, ip, own: false, role, silentMs });
   });
-  const all = [own, ...peers].sort((a, b) => compare(a.ip, b.ip));
+  const all = [own, ...peers, ...missing];
   rememberNames(all);
+  all.sort((a, b) => compare(nameOf(a.ip), nameOf(b.ip)));
   if (status.master && !all.some((it) => it.master)) {
     const redis = { addr: status.master, up: true, role: 'master', current: true, state: 'complete' };
     const { ip } = splitAddr(status.master);
@@ -85,6 +88,7 @@ function node(status, from) {
     redis,
     silent,
     gone,
+    missing: role === 'missing',
     silentMs: from.silentMs,
     stop: from.stop,
     master,
@@ -129,6 +133,7 @@ function redisWords(it) {
 
 export function roleWords(it) {
   if (it.role === 'gone') return 'no sidecar';
+  if (it.missing) return 'missing';
   if (it.gone) return 'stopped';
   if (it.silent) return `was ${it.role}`;
   const words = it.leads && it.role !== 'leader' ? `${it.role}, leads` : it.role;
@@ -138,6 +143,7 @@ export function roleWords(it) {
 /** The node's answer to whether `it` may be drained now, in words: `{ safe: true | false, why }`. */
 export function canDrain(it, all) {
   if (it.noSidecar) return { safe: false, why: 'it has no sidecar that could move the master' };
+  if (it.missing) return { safe: false, why: 'it is missing' };
   if (it.gone) return { safe: false, why: 'it has already stopped' };
   if (!it.stop?.safe) return { safe: false, why: it.stop?.why ?? 'unknown' };
   if (it.role === 'witness') return { safe: true, why: 'a witness holds no data' };
@@ -149,7 +155,7 @@ export function canDrain(it, all) {
 
 /** Which nodes may be drained, in one sentence. */
 export function drainWords(all) {
-  const results = all.filter((it) => !it.noSidecar && !it.gone).map((it) => [it, canDrain(it, all)]);
+  const results = all.filter((it) => !it.noSidecar && !it.gone && !it.missing).map((it) => [it, canDrain(it, all)]);
   const no = results.filter(([, advice]) => !advice.safe);
   if (no.length === 0) {
     const last = results.some(([, advice]) => advice.why.endsWith(LAST_COPY));
@@ -168,8 +174,8 @@ export function problems(status, all) {
   // Very new problems are not in the diagnosis yet.
   for (const it of all) {
     const reported = status.diagnosis.some((problem) => problem.nodes.includes(it.ip));
-    if (it.own || it.state === 'good' || reported) continue;
-    found.push({ outage: false, text: `${nameOf(it.ip)}: ${it.problem}`, means: '', advice: '', effects: [], codes: [] });
+    if (it.own || it.missing || it.state === 'good' || reported) continue;
+    found.push({ outage: false, inProgress: false, text: `${nameOf(it.ip)}: ${it.problem}`, means: '', steps: [], effects: [], codes: [] });
   }
   return found;
 }
@@ -233,7 +239,7 @@ export function copies(sync) {
   const last = sync.last_wait;
   if (!last) return { state: enough ? 'good' : 'bad', words: now };
   const time = last.until ? `waited from ${clockTime(last.since)} to ${clockTime(last.until)}` : `have waited since ${clockTime(last.since)}`;
-  return { state: enough ? 'good' : 'bad', words: `${now}. Writes ${time}: ${last.why}` };
+  return { state: enough ? 'good' : 'bad', words: `${now}. Writes ${time}` };
 }
 
 /** The memory of a Redis against the limit that it reaches first: `{ state, words }` */
@@ -295,7 +301,7 @@ export function splitAddr(addr) {
   return { ip: addr.slice(0, at).replace(/^\[|\]$/g, ''), port: addr.slice(at + 1) };
 }
 
-/** Orders addresses numerically: 10.0.0.9 before 10.0.0.10. */
+/** Orders names and addresses numerically: 10.0.0.9 before 10.0.0.10. */
 function compare(a, b) {
   return a.localeCompare(b, 'en', { numeric: true });
 }

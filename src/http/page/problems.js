@@ -3,7 +3,7 @@
 import { el, setText, syncList } from './text.js';
 
 /**
- * The causes, the most severe first: `{ outage, text, means, advice, effects, codes }`.
+ * The causes, the most severe first: `{ outage, inProgress, text, means, steps, effects, codes }`.
  * `effects` has the texts of a problem's consequences, and `codes` also has their codes.
  */
 export function byCause(diagnosis) {
@@ -16,25 +16,33 @@ export function byCause(diagnosis) {
       group.codes.push(it.code);
       group.outage ||= outage;
     } else {
-      found.push({ outage, text: it.text, means: it.means, advice: it.advice, effects: [], codes: [it.code] });
+      found.push({ outage, inProgress: it.in_progress, text: it.text, means: it.means, steps: it.steps, effects: [], codes: [it.code] });
     }
   }
   return found;
 }
 
-/** Shows each cause with its meaning, its consequences, advice and a link to the manual. */
+/** Shows each cause with its consequences, its meaning, and a link to the manual. Only the first has its steps unfolded. */
 export function listProblems(list, found) {
-  const items = found.map((it) => ({ ...it, key: it.text.replace(/\d+ s$/, '') }));
-  const create = () => el('li', {}, el('span'), el('p'), el('ul'), el('p', {}, el('span'), el('a')));
+  const items = found.map((it, at) => ({ ...it, first: at === 0, key: `${at === 0} ${it.text.replace(/\d+ s\b/g, '')}` }));
+  const create = ({ first }) => {
+    const advice = el('details', { open: first ? '' : null }, el('summary', {}, 'What to do'), el('ol'));
+    return el('li', {}, el('span'), el('ul'), el('p'), advice, el('a'));
+  };
+  const newStep = ({ text, commands }) => el('li', {}, plain(text), ...commands.map((it) => el('pre', {}, it)));
   syncList(list, [...new Map(items.map((it) => [it.key, it])).values()], create, (item, it) => {
-    const [text, means, effects, advice] = item.children;
+    const [text, effects, means, advice, more] = item.children;
     setText(text, it.text);
     text.classList.toggle('grave', it.outage);
     syncList(effects, it.effects.map((words) => ({ key: words, words })), () => el('li'), (line, { words }) => setText(line, words));
-    setText(means, it.means);
-    setText(advice.firstChild, it.advice ? `→ ${it.advice.replaceAll('`', '')} ` : '');
-    const more = advice.lastChild;
+    setText(means, plain(it.means));
+    advice.hidden = it.steps.length === 0;
+    syncList(advice.lastChild, it.steps.map((step) => ({ ...step, key: JSON.stringify(step) })), newStep, () => {});
     more.hidden = !it.codes[0];
     if (!more.hidden) setText(more, `Help on ${it.codes[0]}`).setAttribute('href', `help?problem=${it.codes[0]}`);
   });
+}
+
+function plain(markdown) {
+  return markdown.replaceAll('`', '');
 }

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use hive_status::journal::{Transition, TransitionKind};
 use hive_status::problem::{Code, Problem, sort_by_cause};
-use hive_status::{Diagnosis, PeerStatus, ReportedRole, RouteKind, Status, StopAdvice};
+use hive_status::{
+    Diagnosis, Mode, Outage, PeerStatus, ReportedRole, RouteKind, Status, StopAdvice,
+    SyncReplicasStatus,
+};
 use hive_test_support::browser::Browser;
 use hive_test_support::settings::follower_status;
 
@@ -70,6 +73,32 @@ async fn every_file_has_the_security_headers() {
     for path in ["/page", "/page/", "/page/none.js", "/page/../status", "/index.html"] {
         assert_eq!(get(node.addr, path).await.code, 404, "{path}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_pod_keeps_its_place_and_the_cause_of_an_old_wait_is_left_out() {
+    let Some(mut browser) = Browser::start() else { return };
+    let node = FakeNode::start();
+    node.set_status(|status| {
+        status.names.member = "redis-2".into();
+        status.peers[0].names.member = "redis-0".into();
+        let mut names = status.peers.remove(1).names;
+        (names.member, names.machine) = ("redis-1".into(), "worker-3".into());
+        (status.missing, status.mode) = (vec![names], Some(Mode::Persistent));
+        let (since, why) = (status.at.clone(), "an old cause".to_owned());
+        let last_wait = Some(Outage { until: Some(since.clone()), since, ms: 1, why });
+        status.sync = Some(SyncReplicasStatus { in_force: true, last_wait, ..Default::default() });
+    });
+    tokio::task::block_in_place(|| {
+        browser.open(&page_url(&node));
+        browser.wait_until("document.querySelectorAll('#drawing .node').length === 3");
+        let row = browser.text("#nodes tr:nth-child(2)");
+        assert!(["redis-1", "on worker-3", "missing"].iter().all(|it| row.contains(it)), "{row}");
+        assert_eq!(browser.text("#mode"), "persistent");
+        let copies = browser.text("#copies");
+        assert!(copies.contains("Writes waited") && !copies.contains("an old cause"), "{copies}");
+        assert_eq!(browser.errors(), [] as [String; 0]);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,7 +250,10 @@ async fn without_events_the_page_polls() {
         let (cause, meaning) = (paused.to_string(), Code::Paused.entry().meaning);
         let shown_text = browser.text("#problems");
         let shown_text = shown_text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(shown_text.contains(&format!("{cause} {meaning} {no_leader}")), "{shown_text}");
+        assert!(
+            shown_text.contains(&format!("{cause} {no_leader} {meaning} What to do End the pause")),
+            "{shown_text}"
+        );
         let more = browser.eval("document.querySelector('#problem-list a').getAttribute('href')");
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
@@ -309,7 +341,7 @@ async fn the_node_serves_the_documentation_of_a_problem() {
     let node = FakeNode::start();
     let Response { head, body, .. } = get(node.addr, "/help?problem=paused").await;
     assert!(head.contains("content-type: text/plain"), "{head}");
-    assert!(body.starts_with("paused: no failover until") && body.contains("## Pause failovers"));
+    assert!(body.starts_with("failovers are paused until") && body.contains("## Pause failovers"));
     assert_eq!(get(node.addr, "/help?problem=none").await.code, 404);
 }
 
