@@ -197,8 +197,8 @@ pub struct StatusArgs {
     /// Print the status as JSON (see docs/reference/json.md)
     #[arg(long)]
     pub json: bool,
-    /// List every sidecar even if the hive is healthy, and add details about the sidecar that
-    /// answers
+    /// List every sidecar even if the hive is healthy, show the steps for every problem, and add
+    /// details about the sidecar that answers
     #[arg(long)]
     pub all: bool,
     /// Refresh the status every second until interrupted. If the sidecar stops answering, another
@@ -408,6 +408,11 @@ pub struct DevArgs {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     pub shards: Option<u8>,
+    /// What acknowledged writes survive. available: planned changes. durable: also the loss of one
+    /// node. persistent: also the loss of all nodes [default: available]
+    #[arg(long, value_name = "MODE", conflicts_with_all = ["shards", "persistence"])]
+    #[arg(value_parser = ["available", "durable", "persistent"], hide_possible_values = true)]
+    pub mode: Option<String>,
     /// Port on 127.0.0.1 for clients that write. The next port is for clients that only read
     #[arg(long, default_value_t = 7000, value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]

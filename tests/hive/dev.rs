@@ -198,7 +198,7 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
     run(&check.split_whitespace().skip(4).collect::<Vec<_>>(), "0 to fix, 0 to think about");
     run(&["check"], "to ask a running node, use `status`");
     dev.send("kill 1\n");
-    run(&["status"], "Writes work. ! 127.0.0.1:6390 has been silent");
+    run(&["status"], "Writes work. ! 127.0.0.1:6390 has not responded");
     run(&["explain"], "(asked 127.0.0.2)");
     dev.send("revive 1\n");
     run(&["explain"], "(asked 127.0.0.1)");
@@ -210,6 +210,30 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
     let _system_redis = TcpListener::bind("127.0.0.1:6379").expect("the port is free");
     let Some(_dev) = start("1") else { return };
     run(&["explain"], "(asked 127.0.1.1)");
+}
+
+#[test]
+fn status_names_the_mode_with_which_dev_has_started() {
+    if !enter_namespaces("true", &[]) {
+        return;
+    }
+    for mode in ["available", "durable", "persistent"] {
+        let dev = DevProcess::spawn(|_| {
+            let mut dev = Command::new(exe());
+            dev.args(["dev", "--mode", mode]).args(PATIENT_FLAGS);
+            dev
+        });
+        let Some(mut dev) = dev else { return };
+        wait::until(&format!("the hive is healthy and {mode}"), || {
+            let mut command = Command::new(exe());
+            command.arg("status");
+            let text = run_to_end(command).unwrapped();
+            let is_right = text.contains(": healthy") && text.contains(&format!("mode {mode}: "));
+            if is_right { Ok(()) } else { Err(text) }
+        });
+        dev.send("quit\n");
+        dev.assert_clean_exit(&[]);
+    }
 }
 
 /// A `dev` with other addresses serves the HTTP port of 127.0.0.1 if no node does. It must leave

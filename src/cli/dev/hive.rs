@@ -12,7 +12,7 @@ use hive_local::nodes::{
     READ_PORT, REDIS_PORT,
 };
 use hive_net::lock;
-use hive_status::{ReportedCopyState, ReportedRedisRole, Status};
+use hive_status::{Mode, ReportedCopyState, ReportedRedisRole, Status};
 use tokio::time::{sleep, timeout};
 
 use super::console::{Console, DevNodes, REFRESH_INTERVAL};
@@ -69,8 +69,12 @@ pub(super) fn run(
     (write, read): (EndpointTargets, EndpointTargets),
     console: Console,
 ) -> io::Result<()> {
-    let (mut options, persistence) =
-        (LocalHiveOptions::new(exe, redis_server), args.persistence == "aof");
+    let is_persistent = args.mode.as_deref() == Some(Mode::Persistent.as_str());
+    let persistence = is_persistent || args.persistence == "aof";
+    let mut options = LocalHiveOptions::new(exe, redis_server);
+    if is_persistent {
+        options.redis_args.extend(["--appendfsync", "always"].map(String::from));
+    }
     options.sidecar_args.clone_from(&args.hive_arg);
     options.persistence = persistence;
     let mut hive = LocalHive::in_network(options, network)?;
@@ -110,11 +114,19 @@ impl DevNodes for DevHive {
     }
 }
 
+pub(super) fn syncs_writes(args: &DevArgs) -> bool {
+    args.mode.as_deref().is_some_and(|mode| mode != Mode::Available.as_str())
+}
+
 /// The durable mode and volumes need a list of members and a quorum. All nodes share one host name,
 /// so each gets a name of its own.
 fn member_args(args: &DevArgs, host: u8) -> Vec<String> {
     let has = |flag: &str| args.hive_arg.iter().any(|arg| arg.split('=').next() == Some(flag));
-    if !(args.persistence == "aof" || has("--sync-replicas") || has("--members")) {
+    if !(syncs_writes(args)
+        || args.persistence == "aof"
+        || has("--sync-replicas")
+        || has("--members"))
+    {
         return Vec::new();
     }
     let name = |host: u8| format!("node-{host}");
@@ -124,7 +136,8 @@ fn member_args(args: &DevArgs, host: u8) -> Vec<String> {
         ("--members", names.join(",")),
         ("--quorum", (args.nodes / 2 + 1).to_string()),
     ];
-    let missing = defaults.into_iter().filter(|(flag, _)| !has(flag));
+    let sync = syncs_writes(args).then(|| ("--sync-replicas", "1".to_owned()));
+    let missing = defaults.into_iter().chain(sync).filter(|(flag, _)| !has(flag));
     missing.map(|(flag, value)| format!("{flag}={value}")).collect()
 }
 

@@ -20,7 +20,7 @@ use hive_local::nodes::{self, LoopbackNetwork};
 use hive_local::process;
 
 use super::args::DevArgs;
-use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE};
+use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
@@ -44,6 +44,10 @@ pub(super) fn run(args: &DevArgs) -> ExitCode {
 /// Starts the nodes and runs until the user quits. All started processes have ended when this
 /// returns.
 fn run_nodes(args: &DevArgs) -> Result<(), CommandError> {
+    if hive::syncs_writes(args) && args.nodes < 2 {
+        let reason = "--mode: every write waits for a replica, so give --nodes 2 or more";
+        return Err((EXIT_USAGE, reason.to_owned()));
+    }
     let failed = |error: io::Error| (EXIT_FAILED, error.to_string());
     let exe = std::env::current_exe()
         .map_err(|error| (EXIT_FAILED, format!("cannot find the path of this program: {error}")))?;
