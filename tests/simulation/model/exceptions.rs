@@ -11,22 +11,24 @@ use std::sync::{LazyLock, Mutex};
 
 use crate::world::{Micros, World};
 
-const README: &str = "README.md";
 const COMPARISON: &str = "docs/start/should-i-use-it.md";
 const CONFIGURATION: &str = "docs/reference/configuration.md";
 const GUARANTEES: &str = "docs/reference/guarantees.md";
 const HOW_IT_WORKS: &str = "docs/how-it-works.md";
+const IMPORT_FAILURES: &str = "docs/reference/import-failures.md";
 const MAINTENANCE: &str = "docs/operate/maintenance.md";
 const MIGRATE: &str = "docs/operate/migrate.md";
 const PROBLEMS: &str = "docs/reference/problems.md";
 const PRODUCTION: &str = "docs/start/production.md";
+const README: &str = "README.md";
 const REDIS: &str = "docs/reference/redis.md";
 const RESTORE: &str = "docs/operate/restore.md";
 const SESSIONS: &str = "docs/reference/sessions.md";
 const TRANSFERS: &str = "docs/reference/data-transfers.md";
 const TROUBLESHOOTING: &str = "docs/operate/troubleshooting.md";
-const UPGRADE: &str = "docs/operate/upgrade.md";
+const UPGRADE_DETAILS: &str = "docs/reference/upgrades.md";
 const VOLUMES: &str = "docs/operate/volumes.md";
+const VOLUME_DETAILS: &str = "docs/reference/volumes.md";
 
 macro_rules! exceptions {
     ($($(#[$doc:meta])* $name:ident { $($page:ident: $sentence:literal,)+ })*) => {
@@ -58,14 +60,13 @@ exceptions! {
     }
     /// A fault has begun or ended, or a process has started, too recently for a node to know it.
     RecentFault {
-        HOW_IT_WORKS: "A killed process is noticed at once, a silent machine after \
-            `--peer-timeout` (1 s).",
+        HOW_IT_WORKS: "They notice a killed process at once, and a host that has stopped \
+            responding after `--peer-timeout` (1 s).",
         HOW_IT_WORKS: "new pods are seen up to a second late",
     }
     /// An epoch begins again, after the sidecar that led it has ended.
     ForgottenEpoch {
-        COMPARISON: "| state | `sentinel.conf`, which must survive restarts | none on disk, unless \
-            the data is there too |",
+        COMPARISON: "A sidecar keeps no state on disk, unless the Redis data is on disk too.",
     }
     /// Without a quorum, two nodes that DNS has not introduced lead one epoch with the same master.
     UnknownPeer {
@@ -74,11 +75,12 @@ exceptions! {
     }
     /// An election takes place without a node whose sidecar is dead or frozen.
     SilentNode {
-        CONFIGURATION: "A node that is silent for this long is considered dead",
+        CONFIGURATION: "A sidecar that has not responded for this long is considered dead",
     }
     /// An election takes place without a node that answers too late.
     LateVote {
-        CONFIGURATION: "How long an election waits for answers of reachable nodes",
+        CONFIGURATION: "How long an election waits for the votes of the sidecars that are \
+            reachable",
     }
     /// A Redis that hangs is left out of an election, and writes wait until it counts as dead.
     HungRedis {
@@ -87,7 +89,8 @@ exceptions! {
     }
     /// A sidecar that is short of CPU time acts late, and may lose its lease.
     CpuLimit {
-        PRODUCTION: "With a CPU limit it answers late, which causes needless failovers.",
+        PRODUCTION: "With a CPU limit the sidecar answers late, which causes needless \
+            failovers.",
     }
 
     // Lost writes.
@@ -107,7 +110,8 @@ exceptions! {
     CutOffMaster {
         GUARANTEES: "Without `--sync-replicas`, writes that a cut-off master acknowledged while \
             its lease still ran are lost.",
-        PROBLEMS: "The node is not ready, and becomes master only if no other node can",
+        PROBLEMS: "This pod is not ready, and its Redis becomes master only if no other Redis \
+            can",
     }
     /// In the available mode, the master fails, and a copy that lacks its last writes is promoted.
     LastWritesInCrash {
@@ -133,17 +137,20 @@ exceptions! {
     }
     /// Beside a node of the first release, terms and restores do not rank.
     RankedByOffset {
-        PROBLEMS: "a node of an older version takes part: copies are compared by their offset alone",
+        PROBLEMS: "a sidecar of an older version takes part, so elections compare the data only \
+            by its replication offset",
     }
     /// A Redis begins a full sync by itself while its sidecar is dead or frozen.
     UnguardedFullSync {
-        UPGRADE: "Redis asks for a full sync by itself, so a sidecar can prevent one only while it \
-            runs and its Redis answers. Otherwise that Redis may discard the data in its memory.",
+        UPGRADE_DETAILS: "Redis asks for a full sync by itself, so a sidecar can prevent one only \
+            while it runs and its Redis answers. Otherwise that Redis may discard the data in its \
+            memory.",
     }
     /// A stopping node has waited in vain for another node to copy the last copy.
     LastCopyTimeout {
-        TROUBLESHOOTING: "A node with the last copy stops anyway when no other copy has made \
-            progress for `--last-copy-timeout` (60 s), or when its grace period ends.",
+        TROUBLESHOOTING: "A terminating pod with the only copy of the data stops anyway when no \
+            other pod has made progress in copying it for 60 s (`--last-copy-timeout`), or when \
+            its termination grace period ends.",
     }
     /// Without `--persistence`, a node has begun with an RDB file. That is another data set than
     /// the copies from which the file was saved, so either one may lose.
@@ -177,8 +184,8 @@ exceptions! {
     UnfinishedOperation {
         TRANSFERS: "If that takes longer than 30 s, or the replica's sidecar restarts before, the \
             file replaces nothing",
-        MIGRATE: "| the importing node dies in the cutover, or before another node has its data | \
-            the hive keeps its own data.",
+        IMPORT_FAILURES: "If the importing pod dies during the cutover, or before another pod has \
+            copied the imported data, the hive keeps the data that it had before the import.",
     }
     /// Without `--sync-replicas`, the only copy of restored or imported data is lost.
     RestoredCopyLost {
@@ -187,8 +194,9 @@ exceptions! {
     }
     /// A forced cutover lacks the last writes of the old server.
     ForcedCutover {
-        MIGRATE: "| it is lost for good | the hive has all that had arrived | make sure that it is \
-            stopped, then `import cutover --force` |",
+        IMPORT_FAILURES: "The hive has only the writes that had arrived before the old server was \
+            lost. Make sure that the old server is really stopped, and then run `redis-hive \
+            import cutover --force` to continue with that data.",
     }
     /// A person has changed the role of a Redis, which then loses its data.
     OrderByHand {
@@ -196,14 +204,16 @@ exceptions! {
     }
     /// A person has discarded the writes of some members.
     StartWithout {
-        VOLUMES: "That needs a quorum, and loses the writes that only this member had",
+        VOLUMES: "This needs a quorum of running pods, and **loses the writes that only the \
+            missing pod had**",
     }
 
     // Volumes.
 
     /// A volume is overwritten although there was no room to rescue its files.
     NoRoomForRescue {
-        PROBLEMS: "The other data is rescued if its volume has room, and then overwritten",
+        PROBLEMS: "The other data is saved to `rescued/` if its volume has room, and is then \
+            overwritten",
     }
     /// With `everysec`, the last writes in the files of a replica are not rescued after an outage.
     EverySec {
@@ -212,7 +222,7 @@ exceptions! {
     }
     /// A write waits for a slow volume: for the record that is under way, and then for its own.
     SlowDisk {
-        PROBLEMS: "with `always` every write is this slow",
+        PROBLEMS: "With `appendfsync always`, nothing is lost, but every write is this slow",
     }
 
     // Writes that wait for a time.
@@ -223,22 +233,24 @@ exceptions! {
     }
     /// A write that waits for its confirmation has not failed yet.
     AwaitedConfirmation {
-        PROBLEMS: "clients get `-UNCONFIRMED` after `--hold-timeout`",
+        PROBLEMS: "After `--hold-timeout`, clients get the error `-UNCONFIRMED`",
     }
     /// An election, and a command that needs one, take some seconds.
     ElectionTime {
-        TROUBLESHOOTING: "If that lasts longer than a few seconds, follow the advice of `status`.",
+        TROUBLESHOOTING: "If there is still no leader after a few seconds, follow the advice of \
+            `redis-hive status`.",
     }
     /// Writes wait until Redis has loaded its volume, and replicas have finished a full sync.
     FullSyncTime {
-        VOLUMES: "With `--sync-replicas`, writes resume when that many replicas [have copied \
-            it](../../benches/README.md#volumes).",
+        VOLUME_DETAILS: "With `--sync-replicas`, writes resume when that many replicas [have \
+            copied it](../../benches/README.md#volumes).",
     }
     /// Empty nodes wait for nodes that may have data.
     EmptyNodesWait {
-        CONFIGURATION: "How long an empty node waits for a listed node that does not answer, \
-            before it may lead",
-        PROBLEMS: "an empty Redis does not become master while another node might hold data",
+        CONFIGURATION: "How long a sidecar with an empty Redis waits before it may become leader, \
+            if another sidecar is listed in DNS or --peer but does not respond",
+        PROBLEMS: "This Redis does not become the master while another Redis might hold better \
+            data",
     }
     /// After an outage, a quorum of volumes waits for the other members.
     VolumeWait {
@@ -247,47 +259,53 @@ exceptions! {
     }
     /// A stopping node still serves its clients.
     DrainTime {
-        UPGRADE: "It also accepts clients for 5 s more, so that the Services can catch up.",
-        CONFIGURATION: "How long a stopping node serves its clients at most",
+        UPGRADE_DETAILS: "A terminating pod also accepts clients for 5 s more, so that the \
+            Services can catch up.",
+        CONFIGURATION: "The longest time for which a sidecar keeps serving its connected clients \
+            when it shuts down",
     }
 
     // Writes that wait for a person.
 
     /// The volumes hold different data sets.
     TwoDataSets {
-        PROBLEMS: "Until a person chooses, a running hive continues without that volume, and a \
-            stopped one does not start",
+        PROBLEMS: "Until you choose, a running hive continues without the differing volume, and a \
+            stopped hive does not start",
     }
     /// No volume shows how recent its data is.
     VolumesWithoutRecord {
-        VOLUMES: "If several volumes have data and none has a record, name all but the newest to \
-            `start-without`.",
+        VOLUME_DETAILS: "If several volumes have data and none has a state file, pass the names \
+            of all these pods except the pod with the newest data to `redis-hive \
+            start-without`.",
     }
     /// The disk of the master fails beside a cut link.
     FailedDiskBesideCutLink {
-        VOLUMES: "| the master's disk fails while its node is cut off from a member | with \
-            `--sync-replicas`, too few copies may be left to begin a new epoch. The master then \
-            keeps its role, and writes wait |",
+        VOLUME_DETAILS: "With `--sync-replicas`, if the master's disk fails while its pod is cut \
+            off from another voting pod, too few pods with usable data may be left for an \
+            election. The master then keeps its role, and writes wait.",
     }
     /// A former master returns beside a cut link.
     FormerMasterBesideCutLink {
-        VOLUMES: "| a former master returns with writes that no other copy has, while the other \
-            members are cut off from each other | its volume is rescued, and counts only in a new \
-            epoch. With `--sync-replicas`, writes may wait |",
+        VOLUME_DETAILS: "If a former master returns with writes that no other pod has, while the \
+            other voting pods are cut off from each other, its AOF is saved in `rescued/`, and \
+            the hive relies on its data again only after a new election. With `--sync-replicas`, \
+            writes may wait.",
     }
     /// The clients of a node that is cut off from the master cannot write.
     CutOffFromMaster {
-        PROBLEMS: "A master that hangs is replaced after `--redis-timeout`, but not during a \
-            script or a pause, and not if only this node is cut off from it",
+        PROBLEMS: "A master that hangs is replaced after `--redis-timeout`, but not while it runs \
+            a script, while failovers are paused, or if only this sidecar is cut off from it",
     }
     /// The only Redis that is left has the keys of a load that did not finish. `status` asks for its
     /// restart.
     UnfinishedLoad {
-        TROUBLESHOOTING: "If that lasts longer than a few seconds, follow the advice of `status`.",
+        TROUBLESHOOTING: "If there is still no leader after a few seconds, follow the advice of \
+            `redis-hive status`.",
     }
     /// An empty hive waits for a backup that it has seen, although the pod with that file is gone.
     BackupAwaited {
-        PROBLEMS: "clients wait, because an older backup lacks writes",
+        PROBLEMS: "It does not fall back to an older backup by itself, because that would lose \
+            writes, so clients wait",
     }
 
     // What no sidecar can prevent.
@@ -295,17 +313,18 @@ exceptions! {
     /// A Redis copies a stranger's Redis that has got the address of its master, while its sidecar is
     /// dead or frozen.
     StrangerCopied {
-        HOW_IT_WORKS: "While its sidecar is dead or frozen, it keeps connecting to the address of its \
-            master, and copies any Redis that gets this address and accepts its password.",
+        HOW_IT_WORKS: "While its sidecar is dead or frozen, a replica keeps connecting to its \
+            master's old address, and replicates from any Redis there that accepts its \
+            password.",
     }
     /// When that sidecar returns, the hive continues with the stranger's data.
     StrangerAdopted {
-        HOW_IT_WORKS: "That data can then replace the data of the hive",
+        HOW_IT_WORKS: "The unrelated server's data can then replace the data of the hive",
     }
     /// A full sync that Redis begins without its sidecar replaces files that were not rescued.
     UnguardedVolume {
-        VOLUMES: "Only a running sidecar can rescue an AOF, so a full sync that Redis begins without it \
-            replaces the files.",
+        VOLUME_DETAILS: "Only a running sidecar can rescue an AOF, so a full sync that Redis \
+            begins without it replaces the files.",
     }
     /// A node is reported as safe to stop for 5 s after a path to a Redis was cut.
     StaleProbe {

@@ -36,7 +36,7 @@ const DETECTION: Micros = 3 * SEC;
 /// How often the oracle looks at the world.
 const INTERVAL: Micros = 100 * MS;
 
-/// "Older ones stay up to three in all" (`docs/operate/volumes.md`).
+/// How many rescued AOFs a volume keeps (`docs/reference/volumes.md`).
 const RESCUED_COPIES: usize = 3;
 
 /// More than a hive of five members has parts.
