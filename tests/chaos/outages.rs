@@ -30,7 +30,7 @@ use crate::summary::OutageCounters;
 use crate::volumes::{Origin, Start, WrongVolume, await_all, await_writes, is_master, run_command};
 use crate::{pairs, separate_faults, volumes};
 
-/// What docs/operate/volumes.md promises for `appendfsync everysec` and for a lost volume.
+/// What docs/reference/volumes.md promises for `appendfsync everysec` and for a lost volume.
 const PROMISED_LOSS: Duration = Duration::from_secs(2);
 /// No outage tests the speed of the return, and a busy machine is slow.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);

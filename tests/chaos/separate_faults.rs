@@ -180,7 +180,7 @@ impl MixedHive {
         let (mut parts, mut may_flush) = (Vec::new(), Vec::new());
         for (host, states) in hosts.into_iter().zip(states) {
             // Redis asks for a full sync by itself. Its sidecar cannot prevent one that will fail
-            // while it does not run, or while Redis hangs (`docs/operate/upgrade.md`).
+            // while it does not run, or while Redis hangs (`docs/reference/upgrades.md`).
             if self.is_too_old(host) && (states[0] == State::Frozen || states[1] != State::Runs) {
                 may_flush.push(host);
             }

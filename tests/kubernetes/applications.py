@@ -13,7 +13,7 @@ from pathlib import Path
 
 import scenario
 import sharding
-from scenario import CHART, DURABLE, PASSWORD, TIMEOUT, kubectl, list_pods, run, run_documented
+from scenario import CHART, DURABLE, PASSWORD, TIMEOUT, kubectl, list_pods, run
 from sharding_names import IN_POD, repeating, roll_out
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
@@ -94,7 +94,7 @@ def with_hive() -> None:
 def with_cluster() -> None:
     """The manual's installation has `podServices`, with which a rollout needs no settings."""
     manual, defaults = ([Variant(it, "pod-services", kind) for it in LIBRARIES] for kind in ("manual", "defaults"))
-    run_documented(sharding.PAGE, "Install")
+    sharding.install_as_documented()
     sharding.wait_until_complete(3)
     with applications(manual + defaults, 6379) as observer:
         check(observer.observe("rollout", lambda: roll_out("podAnnotations.restarted=once")))

@@ -30,7 +30,7 @@ ROOT = Path(__file__).resolve().parents[2]
 CHART = str(ROOT / "deploy/helm/redis-hive")
 DURABLE = f"--values={CHART}/examples/durable.yaml"
 PERSISTENT = f"--values={CHART}/examples/persistent.yaml"
-VOLUMES_PAGE = "docs/operate/volumes-kubernetes.md"
+VOLUMES_PAGE = "docs/operate/volumes.md"
 INSTALL_PAGE = "docs/start/install.md"
 RESTORE_PAGE = "docs/operate/restore.md"
 DATA_PODS = "--selector=app.kubernetes.io/component=data"

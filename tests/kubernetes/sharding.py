@@ -36,7 +36,9 @@ from scenario import (
 )
 
 NAME = "redis-hive-cluster"
-PAGE = "docs/operate/cluster.md"
+PAGE = "docs/cluster/install.md"
+CLUSTER_BACKUP_PAGE = "docs/cluster/backup.md"
+RESIZE_PAGE = "docs/cluster/resize.md"
 PODS = f"--selector=app.kubernetes.io/name={NAME}"
 HELM_UPGRADE = [
     "helm", "upgrade", "--install", NAME, f"deploy/helm/{NAME}", "--reuse-values", "--wait", f"--timeout={TIMEOUT}s",
@@ -128,8 +130,8 @@ def drain() -> None:
 
 
 def resize_and_upgrade() -> None:
-    grow, shrink = documented(PAGE, "Resize")
-    move_slots, _, remove_pods = shrink.splitlines()
+    (grow,) = documented(RESIZE_PAGE, "Add shards")
+    move_slots, remove_pods, _ = documented(RESIZE_PAGE, "Remove shards")
     step("3 to 4 shards", lambda: run_block(grow))
     step("helm upgrade", lambda: upgrade("podAnnotations.restarted=once"))
     expect_even_pods()
@@ -152,15 +154,21 @@ def back_up(folder: Path) -> str:
     ]:
         item = {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec | details}
         kubectl("apply", "--filename=-", stdin=json.dumps(item))
-    Path("backup.yaml").write_text(documented(PAGE, "Back up and restore", "yaml")[0])
-    run(*HELM_UPGRADE, "--values=backup.yaml")
+    Path("backup.yaml").write_text(documented(CLUSTER_BACKUP_PAGE, "Schedule backups", "yaml")[0])
+    run_documented(CLUSTER_BACKUP_PAGE, "Schedule backups")
     for _ in range(2):
         earlier = set(folder.iterdir())
-        run_documented(PAGE, "Back up and restore")
-        kubectl("wait", "--for=condition=Complete", "job/backup-now", f"--timeout={TIMEOUT}s")
+        run_documented(CLUSTER_BACKUP_PAGE, "Take a backup now")
         if not set(folder.iterdir()) - earlier:
             sys.exit("FAILED: backup-now has written no new backup")
     return max(folder.iterdir()).name
+
+
+def install_as_documented() -> None:
+    # `auth.generate` keeps an existing Secret, so the cluster gets the password that the clients of the tests know.
+    secret = json.loads(kubectl("get", "secret", "redis-hive", "--output=json")) | {"metadata": {"name": NAME}}
+    kubectl("apply", "--filename=-", stdin=json.dumps(secret))
+    run_documented(PAGE, "Install the chart")
 
 
 def uninstall() -> None:
@@ -185,7 +193,7 @@ def restore_with_tls(backup: str) -> None:
 
 
 def follow_manual() -> None:
-    run_documented(PAGE, "Install")
+    install_as_documented()
     wait_until_complete(3)
     kubectl("exec", f"{NAME}-0-0", "--", "redis-hive", "cluster", "check")
     through_service = ["valkey-cli", "-e", "-c", "-h", NAME, "-a", PASSWORD, "SET", "service", "1"]
@@ -397,7 +405,7 @@ def grow_and_roll_back(wait: bool) -> None:
         print(f"    refused: {kubectl('logs', f'{NAME}-rollback-check').strip()}", flush=True)
         if "another operation" not in (error := refusal_of(*HELM_UPGRADE)):
             sys.exit(f"FAILED: expected a release that is pending: {error}")
-        run_documented(PAGE, "A refused upgrade or rollback")
+        run_documented("docs/cluster/upgrade.md", "A refused upgrade or rollback")
         upgrade()
     else:
         sys.exit(f"FAILED: the rollback fails for another reason: {result.stderr}")

@@ -12,6 +12,7 @@ from sharding import (
     NAME,
     PAGE,
     PODS,
+    RESIZE_PAGE,
     healthy_status,
     main,
     pod_ids,
@@ -57,7 +58,8 @@ def expect_claims(count: int) -> None:
 
 def reinstall_with_fewer_shards() -> None:
     """The claims of four shards remain, and the new release has three."""
-    delete_drained_claims, install = documented(PAGE, "Old claims")
+    (install,) = documented(PAGE, "Volumes of an earlier installation")
+    delete_drained_claims = documented(RESIZE_PAGE, "Remove shards")[-1]
     run_block(documented(PAGE, "Uninstall")[0])
     wait_until("the pods are gone", lambda: not pod_ids())
     error = refusal_of(*HELM_UPGRADE, f"--set={VALUES},shards=3")

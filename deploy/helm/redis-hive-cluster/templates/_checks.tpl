@@ -52,7 +52,7 @@ removed the StatefulSets, a pod shows whether the cluster has volumes. */}}
 {{- end -}}
 {{- end -}}
 {{- if ne $hasVolumes $isWanted -}}
-{{- fail "persistence.enabled: a running cluster cannot switch its volumes on or off. Keep the value, or restore a backup into a new cluster: docs/operate/cluster.md#back-up-and-restore" -}}
+{{- fail "persistence.enabled: a running cluster cannot switch its volumes on or off. Keep the value, or restore a backup into a new cluster: docs/cluster/backup.md#restore" -}}
 {{- else if and $claim (include "redis-hive-cluster.hasPlainSize" .) -}}
 {{- $old := include "redis-hive.describeClaim" $claim -}}
 {{- $new := include "redis-hive-cluster.claim" . | fromYaml | include "redis-hive.describeClaim" -}}
@@ -82,7 +82,7 @@ or the newest one. */}}
 {{- end -}}
 {{- end -}}
 {{- with join " " $unused -}}
-{{- fail (printf "shards: an earlier installation has left claims that no pod would use, and they may have data that no other claim has. Install with drainingShards=%d,nodesPerShard=%d, and shrink afterwards: docs/operate/cluster.md#old-claims. If you know that they have no such data: kubectl delete pvc --namespace %s %s" (sub $neededShards $.Values.shards) $neededNodes $.Release.Namespace .) -}}
+{{- fail (printf "shards: an earlier installation has left claims that no pod would use, and they may have data that no other claim has. Install with drainingShards=%d,nodesPerShard=%d, and shrink afterwards: docs/cluster/install.md#volumes-of-an-earlier-installation. If you know that they have no such data: kubectl delete pvc --namespace %s %s" (sub $neededShards $.Values.shards) $neededNodes $.Release.Namespace .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
