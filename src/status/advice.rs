@@ -300,6 +300,7 @@ mod tests {
         let expected = [
             "kubectl get node worker-3",
             "kubectl -n shop describe pod redis-2",
+            "kubectl taint node worker-3 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
             "kubectl delete node worker-3",
             "kubectl -n shop delete pvc data-redis-2 --wait=false",
             "kubectl -n shop delete pod redis-2",

@@ -16,7 +16,8 @@ const FIND_MISSING_POD: &str = "\
     [elsewhere] Find out why {pod} is down, and start it again. If it is running, check that no firewall blocks it:
     $ {describe}";
 const REPLACE_MACHINE: &str = "\
-    [kubernetes] If the node is NotReady and will not return, confirm in your cloud or server console that it is powered off. Otherwise the old pod could run alongside its replacement, and there could be two masters. Only then delete the node, unless it has been deleted already. Kubernetes recreates its pods in about a minute:
+    [kubernetes] If the node is NotReady and will not return, confirm in your cloud or server console that it is powered off. Otherwise the old pod could run alongside its replacement, and there could be two masters. Only then take the node out of service and delete it, unless it has been deleted already. Kubernetes recreates its pods in about a minute:
+    $ {kubectl for nodes} taint node {machine} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute
     $ {kubectl for nodes} delete node {machine}
     [kubernetes] Only if the new pod stays Pending because its volume was on a local disk of the deleted node, discard that volume. This loses any data that no other pod has, so if any writes are down, try to recover the disk first. The new pod copies the data from the other pods:
     $ {kubectl} delete pvc data-{pod} --wait=false

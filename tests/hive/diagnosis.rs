@@ -77,7 +77,7 @@ fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
 
     hive.delete_pod(3);
     for host in [1, 2] {
-        let parts = ["Writes work. ! the member n3 is missing", "replicas 1 of 2 in sync"];
+        let parts = ["Writes work. ! n3 is missing", "replicas 1 of 2 in sync"];
         wait_for_output(&hive, host, &["status"], 1, &parts);
     }
     let reason = "--quorum needs 2 nodes, and 1 would be left";
