@@ -61,7 +61,7 @@ pub(crate) fn sign(keyring: &Keyring, nonce: &str, json: &str) -> Option<String>
 pub enum FetchError {
     #[error("does not answer")]
     NoAnswer,
-    #[error("has another secret: give all nodes the same --secret-file")]
+    #[error("has another secret: give all sidecars the same --secret-file")]
     OtherSecret,
     #[error("belongs to another cluster, named {0}")]
     OtherCluster(String),

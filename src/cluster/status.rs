@@ -279,11 +279,11 @@ impl ClusterStatus {
                 )
             };
             let problem = Problem::new(Code::ClusterSameMachine, &[&machine, &reason]);
-            let shard = shards
-                .iter()
-                .find(is_alone)
-                .or_else(|| shards.iter().find(|it| it.master().is_some_and(is_there)))?;
-            Some(problem.with_members([&shard.nodes.iter().find(|it| is_there(it))?.name]))
+            // The advice moves a pod, which must not be the last one in service of its shard.
+            let mut spare: Vec<_> = shards.iter().filter(|it| it.copies() > 1).collect();
+            spare.sort_by_key(|it| !is_alone(it));
+            let master = spare.iter().filter_map(|it| it.master()).find(|it| is_there(it));
+            Some(problem.with_members([master.map_or("", |it| &it.name)]))
         };
         machines
             .into_iter()

@@ -95,7 +95,9 @@ impl Installation {
         let problem = &diagnosed.problem;
         let (entry, subject) = (problem.code.entry(), self.find_subject(problem, nodes));
         let mut text = problem.to_string();
-        if MISSING_NODE.contains(&problem.code) && !subject.names.machine.is_empty() {
+        let is_repeated = diagnosed.cause == Some(Code::NodeSilent);
+        if !is_repeated && MISSING_NODE.contains(&problem.code) && !subject.names.machine.is_empty()
+        {
             text += &self.fill(". It last ran on the Kubernetes node {machine}", &subject);
         }
         let mut steps = self.steps(problem, &subject);
@@ -207,6 +209,8 @@ impl Installation {
             "kubectl" if !self.namespace.is_empty() => format!("kubectl -n {}", self.namespace),
             "kubectl" | "kubectl for nodes" => "kubectl".into(),
             "pod" if self.platform == Platform::Kubernetes => or(pod, "POD").into(),
+            // The nodes of `dev` all have the name of their host.
+            "pod" if !is_me && *member == self.me.names.member => address(),
             "pod" => or(member, &address()).into(),
             "machine" => or(machine, "NODE").into(),
             "number" => member.strip_prefix("node-").unwrap_or("NUMBER").into(),
@@ -302,6 +306,7 @@ mod tests {
             "kubectl -n shop describe pod redis-2",
             "kubectl taint node worker-3 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
             "kubectl delete node worker-3",
+            "kubectl -n shop get pods -o wide",
             "kubectl -n shop delete pvc data-redis-2 --wait=false",
             "kubectl -n shop delete pod redis-2",
             "kubectl -n shop exec redis-0 -c hive -- redis-hive status",

@@ -45,22 +45,24 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         advice [REPAIR_DNS]
         see "cluster/troubleshooting.md#dns-is-down";
     ClusterRolloutStuck "cluster-rollout-stuck" Outage
-        says "a rollout may be stuck: the highest-numbered pod of each shard waits for {}"
-        means "In a rollout, Kubernetes replaces the highest-numbered pod of each shard first, and continues when that pod is ready. But the pod cannot become ready while the other pods of its shard are broken, so they are never replaced. While a new cluster starts, this is normal for a minute."
-        advice ["[kubernetes] Compare the revisions of the pods. If all pods of a shard have the same revision, no rollout is stuck, so only find out why {pod} is down:",
+        says "a rollout may be stuck, because these members are down: {}"
+        means "Kubernetes has updated one pod in each shard, and waits for it to become ready. But it cannot become ready while old pods such as {pod} are down, so Kubernetes never gets to update them. While a new cluster starts, this is normal for a minute."
+        advice ["[kubernetes] Compare the revisions of the pods in each shard:",
             "$ {kubectl} get pods -L controller-revision-hash",
+            "[kubernetes] If they match, no rollout is stuck. Find out why {pod} is down, and stop here:",
             "$ {describe}",
-            "[kubernetes] If the revisions differ, and the cluster holds data but has no volumes, undo the upgrade with `helm rollback`. Delete no pod, because that would destroy its data.",
-            "[kubernetes] If the revisions differ, and the cluster has volumes or is still empty, replace the remaining pods by hand:",
+            "[kubernetes] Without volumes, deleting a pod destroys its data. If you need that data, stop here, and follow the manual.",
+            "[kubernetes] If the pods have volumes, or the cluster is still empty, delete the old pods, so that they get the update:",
             "$ {kubectl} delete pod {members}",
             "[elsewhere] Start the missing pods, with the same settings as the others."]
         see "cluster/troubleshooting.md#a-rollout-that-does-not-finish";
     ClusterShardRemoved "cluster-shard-removed" Outage
         says "shard {} still has {} slots, but none of its Redis servers is running"
         means "The pods of this shard are down, or were removed before their keys had moved to the remaining shards. Clients cannot use these keys now. If the shard has volumes, the keys are still on them. Without volumes, stopped pods have lost their keys, and come back empty."
-        advice ["Do not delete the volumes of this shard. Check whether its pods exist:",
+        advice ["Do not delete the volumes of this shard. If its pods still exist, find out why they are down:",
             "$ {list}",
-            "If they were removed, start them again (chart value `drainingShards`: the old number of shards minus the new one). Remove them only when the status shows that the shard has no slots."]
+            "[kubernetes] If the pods were removed, upgrade the release with `drainingShards` set to the number of shards that you took away. That starts them again. Set it back to 0 only when `status` shows that these shards have no slots.",
+            "[elsewhere] Start the pods of this shard again, and keep them until `status` shows that the shard has no slots."]
         see "cluster/resize.md#remove-shards";
     ClusterNoMajority "cluster-no-majority" Outage
         says "{} of {} masters are silent, and without a majority no master takes writes"
@@ -80,34 +82,35 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         because ClusterPodMissing RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent;
     ClusterDataWithheld "cluster-data-withheld" Outage
         says "the shard waits for a person, because a pod may have more data than it has loaded"
-        means "That Redis has ignored a data file on its volume, or has skipped commands while loading it. Choosing a master now could overwrite the data in that file, so the shard accepts no writes. Nothing has been deleted."
+        means "The Redis that owns this volume has ignored a data file, or has skipped commands while loading it. Choosing a master now could overwrite the data in that file, so the shard accepts no writes. Nothing has been deleted."
         advice ["Look for the problem `data-not-loaded`, `load-incomplete` or `cluster-volume-unusable` in the output of this command, which covers all pods. It names the file, and has the steps:",
             "[here] $ {redis-hive} status --all"]
         see "reference/cluster.md#which-copy-wins"
         because DataNotLoaded LoadIncomplete ClusterVolumeUnusable;
     ClusterDataFlushed "cluster-data-flushed" Outage
-        says "a replica has discarded its keys for a full sync that failed, and its volume has the best data of the shard"
+        says "this replica has emptied its memory for a full sync that failed, but its volume still has the newest data of the shard"
         means "This Redis is empty in memory, but its volume still has the keys. If it became the master now, it would overwrite them, so the shard accepts no writes."
         advice ["Restart this Redis, so that it loads its volume again. Do not delete the volume:",
             "$ {restart}"]
         see "reference/cluster.md#which-copy-wins";
     ClusterIncomparable "cluster-incomparable" Outage
         says "the shard waits for a person, because either the disk of its master or a running replica has the newer data"
-        means "The master has restarted from its volume, which may be missing its last two seconds of writes. The replica has kept running. If it was connected, it has these writes, but otherwise its data may be much older. The shard accepts no writes until you choose."
-        advice ["Read in the log of the replica whether it stayed connected until the master stopped. Then choose ONE of the next two steps:",
+        means "The master has restarted from its volume, which may be missing its last two seconds of writes. The replica, {pod}, has kept running. If it was connected, it has these writes, but otherwise its data may be much older. The shard accepts no writes until you choose."
+        advice ["You have to choose ONE of the next two steps. To decide, read in the log of the replica whether it stayed connected until the master stopped:",
             "$ {redis log}",
-            "Either keep the data of the replica, and overwrite the master. Do this only if the replica stayed connected. If the connection to Redis is refused, put `-p 6378` before CLUSTER:",
+            "If it did not, or if you are not sure, keep the data of the master by restarting the replica. This loses at most the last two seconds of writes:",
+            "$ {restart}",
+            "If it did stay connected, let the replica take over instead. This overwrites the data of the master:",
             "$ {redis-cli: CLUSTER FAILOVER TAKEOVER}",
-            "Or keep the data of the master, by restarting the replica. This loses at most the last two seconds of writes, so it is the safer choice if you are not sure:",
-            "$ {restart}"]
+            "If redis-cli cannot connect, add `-p 6378`. Redis listens on that port while it accepts no clients."]
         see "reference/cluster.md#which-copy-wins";
     ClusterRescueFails "cluster-rescue-fails" Outage
         says "the AOF of this former master cannot be saved to `rescued/`: {}"
-        means "A replica is about to take over and overwrite the data of this Redis, which may include the last writes. The shard accepts no writes until the sidecar has saved a copy of these files on the same volume."
+        means "The shard accepts no writes. This AOF may hold the last writes, so no replica takes over until the sidecar has saved a copy of it on the same volume. No data is lost."
         advice [ENLARGE_VOLUME]
         see "reference/cluster.md#which-copy-wins";
     ClusterFailover "cluster-failover" Outage
-        says "a replica is about to replace a master that is dead or silent"
+        says "this replica is about to replace its master, which is dead or does not answer"
         means "The shard accepts no writes until a replica has taken over, which normally takes a few seconds. Writes that had not reached the replica are lost."
         advice ["Wait. If this lasts for a minute, read in the log of the replica why the failover fails:",
             "$ {redis log}"]
@@ -116,8 +119,9 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterDiskFails "cluster-disk-fails" Outage
         says "Redis cannot write its AOF, and refuses writes with MISCONF"
         means "The volume of this master is full, read-only or broken. The data in memory is intact, and a replica takes over if one is in sync."
-        advice ["Read the error in the log of Redis, and then enlarge or repair the volume. Never delete the AOF files, because they hold the data:",
-            "$ {redis log}"]
+        advice ["Read the error in the log of Redis:",
+            "$ {redis log}",
+            "Enlarge or repair the volume. Never delete the AOF files, because they hold the data."]
         see "reference/cluster.md#redishiveclusterdiskfull"
         because ClusterDiskFull;
     ClusterNoReplicas "cluster-no-replicas" Outage
@@ -125,8 +129,9 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         means "Your setting `min-replicas-to-write` tells this master to refuse writes while too few replicas are connected. The data that is already stored is not affected."
         advice ["Find the pods of this shard that are down, and bring them back:",
             "$ {list}",
-            "If you need writes sooner, and accept that they exist only on the master, turn the setting off. Set it to its old value again when the replicas are back:",
-            "$ {redis-cli: CONFIG SET min-replicas-to-write 0}"]
+            "If you need writes sooner, turn the setting off. The new writes are then lost if the master fails:",
+            "$ {redis-cli: CONFIG SET min-replicas-to-write 0}",
+            "When the replicas are back, set it to the value in your configuration again."]
         see "reference/cluster.md#redishiveclusterslotsdown"
         because ClusterPodMissing ClusterCopyMissing;
 
@@ -135,8 +140,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterOtherSecret "cluster-other-secret" Risk
         says "the sidecar at an address has another secret"
         means "Sidecars with different secrets ignore each other, so each treats the other pod as missing. The data is untouched, but a restart or a failover in that shard may get stuck."
-        advice ["Find the pod with this address, and give its sidecar the same `--secret-file` (on Kubernetes, the key `hive-secret` of the release's Secret) as the others:",
-            "$ {list}"]
+        advice ["If the secret has just been changed, wait two minutes, because it does not reach all pods at the same time.",
+            "If the problem stays, the pods read different files in `--secret-file`, which on Kubernetes means different Secrets. Put the same value into both. The sidecars read it without a restart."]
         see "operate/rotation.md#a-new-secret-of-the-nodes"
         because ClusterRolloutStuck;
     ClusterPodMissing "cluster-pod-missing" Risk
@@ -149,14 +154,15 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterReportIgnored "cluster-report-ignored" Risk
         says "the sidecar at an address belongs to another cluster, advertises another address, or sends a report that cannot be read"
         means "The sidecars ignore the pod at this address, and no data is at risk from it. This is harmless if a pod of another Redis Cluster has been given the address of a deleted pod."
-        advice ["Look for a pod with this address. If it is not part of this cluster, there is nothing to do:",
+        advice ["Look for a pod with this address:",
             "$ {list}",
-            "If it is, give its sidecar the same `--name` and version as the others, and its own IP address as `--advertise`."]
+            "Only if that pod belongs to this cluster, give its sidecar the same `--name` and version as the others, and its own IP address as `--advertise`."]
         see "reference/cluster.md#what-keeps-clusters-apart";
     ClusterRedisUnusable "cluster-redis-unusable" Risk
         says "Redis answers, but refuses the sidecar or has a setting that makes it unsafe"
-        means "The sidecar cannot log in to its Redis, or has found a setting that makes it unsafe. It leaves this Redis and its data alone, so the pod can neither join its shard nor take over from a master."
-        advice ["Correct the password or the setting named in the message. This command tests the result:",
+        means "The sidecar cannot manage its Redis, for the reason above. It leaves this Redis and its data alone, so the pod can neither join its shard nor take over from a master."
+        advice ["If the login fails, add the password that this Redis accepts as a further line to `--redis-password-file` (on Kubernetes, the key `redis-password` of the release's Secret). If the message names a Redis setting, correct it in {redis config}.",
+            "Test the result:",
             "$ {redis-hive} check"]
         see "reference/redis.md#a-node-of-a-cluster";
     ClusterRedisGone "cluster-redis-gone" Risk
@@ -172,7 +178,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterRedisSilent "cluster-redis-silent" Risk
         says "Redis does not answer"
         means "This Redis hangs, runs a long script, has reached `maxclients`, or is overloaded. If it is a master, a replica takes over after `cluster-node-timeout`, which can lose the last writes."
-        advice ["Look at the log of Redis, and at its CPU and memory use:",
+        advice ["Look at the log of Redis and at its load, and give it more CPU, memory or connections if it is short of them:",
             "$ {redis log}",
             "$ {load}",
             KILL_SCRIPT]
@@ -180,16 +186,16 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterForeignNode "cluster-foreign-node" Risk
         says "Redis knows a node of another cluster"
         means "A Redis that does not belong to this cluster has joined it, for example through `CLUSTER MEET`. To protect the data of both, the sidecars change nothing until it is removed, so they do not repair failures either."
-        advice ["Find the line of the Redis with the ID from the message. If that line ends with slot numbers, do not continue before you have saved the data of all masters, because removing it takes these slots offline:",
+        advice ["List the servers of the cluster, and find the line with the ID from the message:",
             "$ {redis-cli: CLUSTER NODES}",
-            "Ask the owner of that Redis to save its data and stop it. Stopping it without their agreement could take their own cluster down.",
-            "Run `CLUSTER FORGET` with that ID on every Redis of this cluster, all within one minute."]
+            "If that line ends with slot numbers, stop here and talk to the owner of that Redis, because removing it would make its keys unavailable.",
+            "Otherwise ask its owner to stop it. Then run `CLUSTER FORGET` with its ID on every Redis of this cluster, all within one minute."]
         see "reference/cluster.md#what-keeps-clusters-apart";
     ClusterStaysApart "cluster-stays-apart" Risk
         says "a new Redis has keys for slots that another master serves, so it does not join the cluster"
         means "This pod has loaded a backup or an old volume. If it joined, its old keys could replace the current ones, so the sidecar keeps it out. The running masters are not affected."
-        advice ["If you meant to restore a backup, restore it into a new cluster instead, as the manual describes. If this cluster is still set to restore a backup (chart value `backup.restoreFrom` or `backup.objectStorage.restoreFrom`), remove that setting.",
-            "[kubernetes] Only if you do not need the keys on this pod, destroy them by deleting its volume. The new pod copies the data of its master:",
+        advice ["A backup can only be restored into a new cluster. If this cluster is still set to restore a backup (chart value `backup.restoreFrom` or `backup.objectStorage.restoreFrom`), remove that setting.",
+            "[kubernetes] Then, only if you do not need its keys, delete this pod and its volume. Its replacement copies the data from the master:",
             "$ {kubectl} delete pvc data-{pod} --wait=false",
             "$ {restart}",
             "[elsewhere] Only if you do not need the keys in this Redis, start it with an empty data directory. It then copies the data of its master."]
@@ -197,8 +203,10 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterLinkRefused "cluster-link-refused" Risk
         says "this replica cannot log in at its master, because of its password or of TLS"
         means "This replica receives no data, so it cannot take over if its master fails. The data on the master is not affected."
-        advice ["Give this replica the password that its master accepts now, and a certificate from the same CA. Do not change or restart the master until the replica is in sync.",
-            "While its master is running, restart this replica, because Redis reads the password for replication only when it starts:",
+        advice ["Read in the log of the replica whether the password or the certificate is rejected:",
+            "$ {redis log}",
+            "Correct the password file or the certificate. On Kubernetes, they come from Secrets. The first password in the file must be one that the master accepts now. Do not restart the master until the replica is in sync.",
+            "While the master is running, restart the replica, because Redis reads that password only when it starts:",
             "$ {restart}"]
         see "cluster/maintenance.md#change-the-password";
     ClusterMasterUnreachable "cluster-master-unreachable" Risk
@@ -250,7 +258,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         see "reference/cluster.md#which-copy-wins";
     ClusterReplicaUnguarded "cluster-replica-unguarded" Risk
         says "failovers to this replica are slower, because the sidecar cannot keep an extra connection to it: {}"
-        means "The sidecar normally keeps a second connection to its Redis, as a safeguard for automatic elections. Without it, the sidecar starts each failover itself. That is just as safe for the data, but can take one `cluster-node-timeout` longer."
+        means "The sidecar normally keeps a second connection to its Redis, which speeds up failovers. Without it, failovers are still automatic and just as safe for the data, but can take one `cluster-node-timeout` longer."
         advice ["If Redis accepts no more connections, close idle clients, or raise `maxclients` in {redis config}.",
             "If a permission is missing, Redis was started by the script of an older redis-hive. Upgrade the chart, or `start-redis.sh`, to the version of the sidecar."]
         see "reference/cluster.md#what-the-sidecar-corrects";
@@ -261,7 +269,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         see "cluster/troubleshooting.md#too-many-pods-share-a-kubernetes-node";
     ClusterOtherVersion "cluster-other-version" Risk
         says "a sidecar of another version reports a problem"
-        means "This message comes from a sidecar of an older or newer version of redis-hive, as happens during an upgrade. This version cannot tell what it means for the data."
+        means "{pod} has reported this problem, but runs a different version of redis-hive than the sidecar that you asked. The message is therefore shown without an explanation of what it means for the data. This is normal during an upgrade."
         advice ["Wait for the rollout to finish. If the message stays, read more in the log of that sidecar:",
             "$ {sidecar log}"]
         see "reference/cluster.md#runbook";
@@ -270,24 +278,25 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
 
     ClusterDataLost "cluster-data-lost" Notice
         says "shard {} has lost data at {}: {}"
-        means "The master of this shard failed while no replica was in sync, so a Redis with older data, or with none, took over. The shard works again, but the missing writes are gone. This warning stays until that sidecar restarts."
+        means "The master of this shard failed while no replica was in sync, so a Redis with older data, or with none, took over. The shard works again, but the missing writes are gone. This warning stays until the sidecar of {pod} restarts, but do not restart it just for that."
         advice ["Tell the owners of the applications. If they need the lost keys, restore a backup into a separate cluster, and copy the keys from there. The log of the sidecar shows what happened:",
             "$ {sidecar log}"]
         see "reference/cluster.md#redishiveclusterdatalost";
     ClusterIoThreads "cluster-io-threads" Notice
         says "no slots move, probably because this Valkey has `io-threads {}`: {}"
-        means "The change of the number of shards is stuck. With I/O threads, a bug in Valkey 9.0 and 9.1 makes the transfer of slots fail while clients write to them, and can leave a process behind that blocks further attempts. No data is lost."
+        means "The change of the number of shards is stuck. With I/O threads, a bug in Valkey 9.0 and 9.1 makes the transfer of slots fail while clients write, and can leave a process behind that blocks further attempts. No data is lost."
         advice ["Turn I/O threads off on every Redis of the cluster, including the replicas. For {pod}:",
             "$ {redis-cli: CONFIG SET io-threads 1}",
-            "If `status` reports no missing or lagging replica in this shard, restart this master, so that its replica takes over:",
+            "If `status` reports no missing or lagging replica in this shard, restart this master to end the leftover process. Its replica takes over:",
             "$ {restart}",
-            "Repeat the first command for the restarted Redis. When all slots have moved, you can go back to the old number of threads."]
+            "The restart turns I/O threads on again, so repeat the first command for {pod}. When all slots have moved, you can go back to the old number of threads."]
         see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterBatchFails "cluster-batch-fails" Notice
         says "no slots move, because a batch of slots has failed more than once"
         means "The change of the number of shards is stuck, because the transfer of some slots keeps failing. Their keys stay on the old shard, so no data is lost. The sidecar keeps trying."
-        advice ["Read the cause in the log of Redis, and fix it. If the log repeats \"waiting before snapshotting due to active child process\", you have hit a bug of Valkey with `io-threads`, for which the manual has the steps:",
-            "$ {redis log}"]
+        advice ["Read the cause in the log of Redis, and fix it:",
+            "$ {redis log}",
+            "If the log repeats \"waiting before snapshotting due to active child process\", you have hit a bug of Valkey with `io-threads`, for which the manual has the steps."]
         see "reference/cluster.md#slots-do-not-move-with-io-threads";
     ClusterResizeUnsupported "cluster-resize-unsupported" Notice
         says "slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4"
@@ -298,7 +307,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterNoRoom "cluster-no-room" Notice
         says "slots cannot move, because their new shard has no room for the keys"
         means "The change of the number of shards has stopped, because the keys would fill the receiving shard beyond 95 % of its `maxmemory`. They stay on their present shard, so no data is lost."
-        advice ["Give Redis more memory (chart value `redis.resources.limits.memory`), delete keys that you no longer need, or keep more shards. The slots move by themselves once there is room."]
+        advice ["Delete keys that you no longer need, or raise `maxmemory` together with the memory of the pods (chart value `redis.resources.limits.memory`, from which the chart computes `maxmemory`). Slots wait while a pod restarts, and move by themselves once there is room.",
+            "If neither is possible, go back to the old number of shards."]
         see "cluster/resize.md#if-the-slots-do-not-move";
     ClusterMarkedSlot "cluster-marked-slot" Notice
         says "a slot is marked as migrating or importing"
@@ -319,9 +329,9 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         advice ["Correct the file, which must contain only the number. On Kubernetes it comes from a ConfigMap, which `helm upgrade` writes from the chart value `shards`."]
         see "cluster/resize.md#resize-a-cluster";
     ClusterShardsDiffer "cluster-shards-differ" Notice
-        says "is set to {} shards, while this sidecar is set to {}"
+        says "its sidecar is set to {} shards, but the sidecar that you asked is set to {}"
         means "No slots move until all sidecars are set to the same number of shards. After a change, Kubernetes can take two minutes to deliver the new number to every pod. No data is at risk."
-        advice ["Wait two minutes. If the numbers still differ, give all sidecars the same `--shards` or `--shards-file`."]
+        advice ["Wait two minutes. If the numbers still differ, give all sidecars the same `--shards` or `--shards-file`, with the number that you want to end up with. Slots start to move as soon as all agree."]
         see "cluster/resize.md#resize-a-cluster"
         because ClusterShardsFile;
     ClusterLibrariesDiffer "cluster-libraries-differ" Notice
@@ -333,7 +343,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterShortWait "cluster-short-wait" Notice
         says "a pod waits for the next step of a start, a failover or a switchover"
         means "This is a normal step of a start, a failover or a switchover. It usually ends within seconds, or when Redis has loaded its data. The wait itself loses no data."
-        advice ["Wait, unless the same message has been there for several minutes.",
+        advice ["Wait. Take the next step only if the same message stays for several minutes.",
             CHECK_BUS]
         see "reference/cluster.md#ports";
 } } }

@@ -10,34 +10,39 @@ use crate::problem::{ProblemInfo, Severity};
 // The steps that several problems share.
 
 const FIND_MISSING_POD: &str = "\
-    [kubernetes] Check the Kubernetes node and the pod. If the node is Ready, delete nothing: look for the cause in the events of the pod, and in your NetworkPolicies. If the node is only rebooting, wait:
+    [kubernetes] Check the Kubernetes node and the pod:
     $ {kubectl for nodes} get node {machine}
     $ {describe}
+    [kubernetes] Kubernetes needs a minute to mark a dead node NotReady. If the node stays Ready, delete nothing, and look for the cause in the events of the pod and in your NetworkPolicies. If the node is only rebooting, wait.
     [elsewhere] Find out why {pod} is down, and start it again. If it is running, check that no firewall blocks it:
     $ {describe}";
 const REPLACE_MACHINE: &str = "\
-    [kubernetes] If the node is NotReady and will not return, confirm in your cloud or server console that it is powered off. Otherwise the old pod could run alongside its replacement, and there could be two masters. Only then take the node out of service and delete it, unless it has been deleted already. Kubernetes recreates its pods in about a minute:
+    [kubernetes] If the node is NotReady and will not return, confirm in your cloud or server console that it is powered off. Do not continue until you are sure, because a pod that still runs there could become a second master.
+    [kubernetes] Only if the node is powered off, and has not been deleted yet, remove it. In about a minute, Kubernetes recreates the pod on another node, so add one if you have none to spare:
     $ {kubectl for nodes} taint node {machine} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute
     $ {kubectl for nodes} delete node {machine}
-    [kubernetes] Only if the new pod stays Pending because its volume was on a local disk of the deleted node, discard that volume. This loses any data that no other pod has, so if any writes are down, try to recover the disk first. The new pod copies the data from the other pods:
+    $ {list}
+    [kubernetes] If the new pod stays Pending because of volume node affinity, its volume was on a local disk of the dead node. Only if that disk is gone for good, discard the volume. This loses any data that no other pod has:
     $ {kubectl} delete pvc data-{pod} --wait=false
     $ {restart}
     [elsewhere] If its host is gone for good, first make sure that the host is powered off, because otherwise there could be two masters. Then start Redis and the sidecar on another host, with the same name and settings. This loses any data that only the old host had.";
 const RESTORE_QUORUM: &str = "\
-    Find the pods that are down, and bring them back. Do not lower `--quorum`, because that allows two masters:
+    Do not lower `--quorum`, because that allows two masters. Instead, find the pods that are down, and bring them back:
     $ {list}
     If all pods are running, check that no firewall or NetworkPolicy blocks port 6390 between them.";
 const MOVE_POD: &str = "\
-    [kubernetes] Make sure that another Kubernetes node has room for a pod, because the scheduler then prefers that node. A pod whose volume is on a local disk cannot move.
-    [kubernetes] Check that all pods are ready, and that {pod} is not the only pod with its data. Otherwise the next command would stop writes or lose data. Then delete {pod}, so that it is scheduled again:
+    [kubernetes] If the volumes are on local disks, follow the manual instead of these steps. Otherwise add a Kubernetes node, or make room on another one.
+    [kubernetes] Check that `status` shows a replica for every master, and no other problem. If not, stop here, because the next step could stop writes or lose data.
+    [kubernetes] Delete the pod, so that Kubernetes schedules it again:
     $ {restart}
-    [elsewhere] While another Redis is in sync with {pod}, move {pod} from {machine} to another host.";
+    [elsewhere] While all replicas are in sync, move one Redis with its sidecar from that machine to another host.";
 const ENLARGE_VOLUME: &str = "\
-    [kubernetes] Enlarge the volume by raising `spec.resources.requests.storage`, if its StorageClass allows that. The volumes of the other pods are probably just as full:
+    [kubernetes] Enlarge the volume by raising `spec.resources.requests.storage`, if its StorageClass allows that:
     $ {kubectl} edit pvc data-{pod}
-    [elsewhere] Enlarge the disk. The disks of the other pods are probably just as full.
-    If you cannot, see what takes up the space. Never delete `appendonlydir`, which holds the current data. `rescued/` holds data that was saved before a full sync, and can include writes that exist nowhere else, so copy it to another disk before you delete it:
-    $ {beside redis}du -h {data}";
+    [elsewhere] Enlarge the disk.
+    If you cannot, see what takes up the space:
+    $ {beside redis}du -h {data}
+    To free space, move old data from `rescued/` to another disk. Do not just delete it, because it can hold writes that exist nowhere else. Never touch `appendonlydir`, which holds the current data.";
 const REPAIR_DNS: &str = "\
     Read the error of the lookup, and check that `--service` has the right DNS name:
     $ {sidecar log}
@@ -47,9 +52,10 @@ const ASK_ITS_SIDECAR: &str = "\
     Ask the sidecar of {pod}, which knows the details, and follow its advice:
     $ {redis-hive} status --all";
 const ALLOW_CONFIG: &str = "\
-    Allow the Redis user of the sidecar to use `CONFIG`, and remove any `rename-command` from {redis config}. The manual has the complete ACL rule for this user.";
-const CHECK_PERMISSIONS: &str = "\
-    Give the Redis user of the sidecar all the permissions that it needs. The manual has the complete ACL rule.";
+    Usually the Redis user of the sidecars is only missing a permission. As an administrator, add `+config` to that user with `ACL SETUSER` on every Redis, and in your ACL configuration. If that helps, stop here.
+    Otherwise {redis config} has a line `rename-command CONFIG`. Removing it needs a restart, which could lose data in this state, so stop your applications and take a backup. This command fetches the newest data of the hive:
+    [here] $ {redis-hive} backup - >hive.rdb
+    Once the backup has succeeded, remove the line and let the pods restart. Restore hive.rdb if keys are missing, and start the applications again.";
 const REPAIR_FILE: &str = "\
     Correct the file before any pod restarts, on Kubernetes by updating the Secret that it comes from. The sidecar reads it again by itself.";
 const LIST_POLICIES: &str = "\
@@ -59,14 +65,16 @@ const FINISH_ROLLOUT: &str = "\
     Wait for the rollout to finish. If it is stuck, find the pod that is not ready, and repair it:
     $ {list}";
 const RESTART_IN_TURN: &str = "\
-    Restart the affected pods one at a time, each Redis together with its sidecar, and only while all replicas are in sync. A sidecar that stops hands the role of master to a replica first.";
+    Unless your change has already started a rollout, restart the pods one at a time, each Redis together with its sidecar. Before each restart, wait until all replicas are in sync.";
 const KILL_SCRIPT: &str = "\
-    If a script does not end, stop it with this command. Redis refuses if the script has already written, and suggests a shutdown instead, which loses whatever is on neither a replica nor a volume:
-    $ {redis-cli: SCRIPT KILL}";
+    If Redis is stuck in a script, stop the script. This is harmless for the data:
+    $ {redis-cli: SCRIPT KILL}
+    If Redis answers UNKILLABLE, the script has already written, so wait for it if you can. Only a forced restart of Redis would end it, and that loses any data that is only in its memory.";
 const LEAVE_PROTECTED_MODE: &str = "\
-    Do not restart this Redis, because it may hold the only copy of the data. If only trusted clients can reach it, turn protected mode off now, and add `--protected-mode no` to its start command once the replicas are in sync:
+    Do not restart this Redis yet, because it may hold the only copy of the data. Make sure that a firewall or NetworkPolicy admits only trusted clients, and then turn protected mode off:
     $ {redis-cli: CONFIG SET protected-mode no}
-    If the network is not trusted, give the user `default` a password instead, with `requirepass` or in the ACL file. Give the sidecars and your applications that password at the same time, or they are locked out.";
+    Once the replicas are in sync, make that permanent with the Redis option `--protected-mode no`.
+    Plan to set a password later, in `requirepass` or in the ACL file. Setting one now would lock out the sidecars and your applications.";
 const CHECK_BUS: &str = "\
     If all pods are running, check that no firewall or NetworkPolicy blocks the port of the cluster bus between them. This command prints that port:
     [here] $ {redis-hive} check";
@@ -121,8 +129,9 @@ with_cluster_problems! {
     NoLeader "no-leader" Outage
         says "this sidecar knows no leader, so its clients cannot write"
         means "The sidecars have to elect a leader before any Redis becomes the master. Meanwhile, requests wait, and fail after `--hold-timeout`. The wait itself loses no data."
-        advice ["Wait a few seconds, because an election normally takes no longer. If there is still no leader, look for pods that are down. Do not restart running pods, because their memory may hold the only copy of the data:",
-            "$ {list}"]
+        advice ["Wait a few seconds, because an election normally takes no longer. If there is still no leader, look for pods that are down:",
+            "$ {list}",
+            "Do not restart running pods, because their memory may hold the only copy of the data."]
         because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
@@ -134,8 +143,9 @@ with_cluster_problems! {
     ClientsRefused "clients-refused" Outage
         says "the sidecar {} refuses its clients"
         means "Applications that connect to this sidecar get an error, because it cannot forward them to a master. The refusal does not change any data."
-        advice ["Find the reason in the error that your applications get, or in the log of the sidecar. Once you have fixed it, clients can connect again:",
-            "$ {sidecar log}"]
+        advice ["Find the reason in the error that your applications get, or in the log of the sidecar:",
+            "$ {sidecar log}",
+            "Fix that cause. Clients can then connect again."]
         because HandedOver NoLeader NoLease Paused;
     ClientsHeld "clients-held" Outage
         says "clients of {} wait for a master"
@@ -158,18 +168,18 @@ with_cluster_problems! {
     WaitsForDisks "waits-for-disks" Outage
         says "the hive waits for the volume of {}, which may have the newest data. Available volumes: {}. `redis-hive start-without {}` would lose {}"
         means "All Redis servers had stopped, and the hive has to start from the volume with the newest data. It cannot be sure that this is one of the available volumes, so it accepts no clients until the missing pods are back. Waiting loses no data."
-        advice ["Find out why {pod} is down, and bring it back with its volume. The hive then starts by itself:",
+        advice ["Find out why {pod} is down, and bring it back with its volume, so that the hive starts by itself:",
             "$ {describe}",
-            "If the missing pods cannot return soon, you can start without them, provided that the other pods are a quorum. This loses the writes that only the missing volumes have. First make sure that the missing pods really are stopped, and not just unreachable:",
+            "If the missing pods cannot return soon, make sure that they have really stopped, and are not just unreachable.",
+            "Only then start without them, which needs more than half of the pods. This command loses the writes that only the missing volumes have:",
             "[here] $ {redis-hive} start-without {members}"]
         see "operate/troubleshooting.md#the-hive-waits-for-a-disk"
         because DataNotLoaded LoadIncomplete DataFlushed RedisCannotStart RedisAbsent RedisSilent;
     DisksUnranked "disks-unranked" Outage
         says "the hive does not start: {}. Available volumes: {}"
         means "The sidecar normally keeps a state file on each volume, which says how recent the data is. These volumes have no such file, so the hive cannot tell which data is the newest. It changes nothing, and accepts no clients, until you choose."
-        advice ["Decide which volume to keep, normally the volume of the last master. Compare the dates of the files in each pod, and take snapshots if you are not sure. For {pod}:",
-            "$ {beside redis}ls -lR {data}",
-            "Run this command with the other pods that have keys in place of UNWANTED. Their data is overwritten:",
+        advice ["Decide which volume to keep, normally the volume of the last master. The numbers of keys in the message and the dates of the files can help. Take snapshots of the volumes if you are not sure.",
+            "Replace UNWANTED with the other pods that have keys, separated by spaces. This command overwrites their data:",
             "$ {redis-hive} start-without UNWANTED"]
         see "operate/troubleshooting.md#the-hive-waits-for-a-disk";
     NoQuorum "no-quorum" Outage
@@ -180,7 +190,7 @@ with_cluster_problems! {
         because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
     WaitsForMembers "waits-for-members" Outage
         says "the hive waits for {}: {}{}"
-        means "A Redis that is new or has restarted may be missing acknowledged writes, and {pod}, which does not respond, may have them. To lose none of these writes, the hive accepts no new ones until {pod} is back or has been replaced."
+        means "Writes are down, because {pod} does not respond, and it may have acknowledged writes that the running pods are missing. If it comes back with its data, nothing is lost. If you replace it with an empty pod, writes resume too, but whatever only {pod} had is lost."
         advice [FIND_MISSING_POD,
             REPLACE_MACHINE]
         see "operate/troubleshooting.md#writes-wait-for-a-member"
@@ -195,21 +205,22 @@ with_cluster_problems! {
         because WaitsForMembers PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberMissing;
     MasterSilent "master-silent" Outage
         says "the master {} does not answer this sidecar"
-        means "Requests of clients hang, or get the error `-BUSY`. A master that hangs is replaced after `--redis-timeout`, but not while it runs a script, while failovers are paused, or if only this sidecar is cut off from it. No data has been lost so far."
+        means "Requests of clients hang, or get the error `-BUSY`. A master that hangs is replaced after `--redis-timeout`. It is not replaced if it runs a script, if failovers are paused, or if only this sidecar cannot reach it. No data has been lost so far."
         advice ["Ask the sidecar of the master what is wrong, and follow its advice:",
             "$ {redis-hive} status",
             "If that sidecar reports no problem, check that no firewall or NetworkPolicy blocks port 6379 between the two pods."]
         because RedisBusy RedisFull RedisHangs RedisLogin RedisSilent PeerLogin;
     WritesWait "writes-wait" Outage
-        says "writes wait, because too few replicas confirm them: {} can, and a write needs {}"
-        means "In this mode, a write is acknowledged only after enough replicas have it. Until they are in sync again, clients get the error `-NOREPLICAS` or `-UNCONFIRMED`. Writes that were acknowledged earlier are not affected."
-        advice ["Look for pods that are down, and bring them back. If all pods are running, wait until the replicas have copied the data:",
-            "$ {list}"]
+        says "writes wait, because too few replicas confirm them (available: {}, needed: {})"
+        means "In the durable and persistent modes, a write is acknowledged only after enough replicas have it. Until they are in sync again, clients get the error `-NOREPLICAS` or `-UNCONFIRMED`. Writes that were acknowledged earlier are not affected."
+        advice ["Look for pods that are down, and bring them back:",
+            "$ {list}",
+            "If all pods are running, wait until the replicas have copied the data."]
         see "reference/guarantees.md#--sync-replicas"
         because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
-        means "In this mode, a write is acknowledged only after a replica has confirmed it. After `--hold-timeout`, clients get the error `-UNCONFIRMED`, which means that their write may or may not survive. Writes that were acknowledged earlier are not affected."
+        means "In the durable and persistent modes, a write is acknowledged only after a replica has confirmed it. After `--hold-timeout`, clients get the error `-UNCONFIRMED`, which means that their write may or may not survive. Writes that were acknowledged earlier are not affected."
         advice ["Check whether the replicas are short of CPU:",
             "$ {load}",
             "Check that no firewall or NetworkPolicy blocks the ports 6379 (replication) and 6390 (between sidecars)."]
@@ -240,29 +251,31 @@ with_cluster_problems! {
             "[elsewhere] Delete keys that you no longer need, or raise `maxmemory` on every Redis. Keep it at half of the available memory, because Redis needs the rest for a full sync."]
         see "start/production.md#size-the-memory";
     WaitsForDns "waits-for-dns" Outage
-        says "{} waits for DNS: {}"
+        says "{} waits for DNS ({})"
         means "This sidecar finds the other pods through DNS, so it knows nothing about them yet. They may well be serving clients normally. No data is at risk, and this pod joins them as soon as DNS works."
         advice [REPAIR_DNS];
     WaitsForNode "waits-for-node" Outage
         says "{} waits for another sidecar: {}"
-        means "This Redis does not become the master while another Redis might hold better data, because it would overwrite that data. Clients of this sidecar wait meanwhile."
-        advice ["Wait a minute, because this is normal while pods start. If it lasts, check that all pods are running. Their sidecars must also have the same `--name` and secret:",
-            "$ {list}"]
+        means "This Redis does not become the master while another Redis might hold better data, because it would overwrite that data. Clients of this sidecar wait until a master is chosen."
+        advice ["Wait a minute, because this is normal while pods start. If it lasts, check that all pods are running:",
+            "$ {list}",
+            "Check that all sidecars have the same hive name (`--name`) and secret."]
         because PeerRefused NodeSilent NodeDeaf LinkCut RedisElsewhere;
     OtherBackups "other-backups" Outage
-        says "the hive is empty, and {} only has backups of another hive: {}"
+        says "the hive is empty, and {} only has backups of another hive, named {}"
         means "The hive is set to restore its newest backup when it starts empty, but the backup files carry the name of a different hive. You may have renamed the hive, so it accepts no clients until you decide. The backups are not changed."
-        advice ["To restore the newest of these backups, set `--name` on all sidecars to the name in the message.",
-            "To start without data instead, remove `--restore-from` (chart value `backup.restore`)."]
+        advice ["If you want the data from these backups, give this hive that name, with `--name` on all sidecars (chart value `sites.name`, which names the hive). It then restores the newest backup.",
+            "Only if you want to start without data instead, remove `--restore-from` (chart value `backup.restore`)."]
         see "operate/restore.md#after-the-loss-of-all-pods";
     BackupAwaited "backup-awaited" Outage
         says "the hive is empty, and cannot restore its newest backup: {}"
         means "The hive is set to restore its newest backup when it starts empty. It does not fall back to an older backup by itself, because that would lose writes, so clients wait. The backups are not changed."
-        advice ["If the message says that the file is gone, look for a pod that is down, and bring it back with its backup volume:",
+        advice ["If a pod is down, bring it back with its backup volume:",
             "$ {list}",
-            "If the message says that the file cannot be loaded, read why in the log of Redis. Usually Redis needs more memory, or the same modules and `databases` setting as before:",
+            "If all pods are running, check that the newest file in the backup directory is readable, and look in the log of Redis for why it cannot be loaded:",
             "$ {redis log}",
-            "Only if the file is damaged, and you accept losing its newest writes, move it out of the backup directory. The hive then restores the backup before it.",
+            "If the log shows that Redis cannot load the file, give Redis more memory, or the same modules and `databases` setting as before.",
+            "Only if the file is damaged, and you accept losing all writes since the previous backup, move it out of the backup directory. The hive then restores the backup before it.",
             "Only if you want to start without any data, remove `--restore-from` (chart value `backup.restore` or `backup.objectStorage.restoreFrom`)."]
         see "operate/restore.md#after-the-loss-of-all-pods";
     CannotLead "cannot-lead" Outage
@@ -273,18 +286,19 @@ with_cluster_problems! {
         because OtherBackups BackupAwaited DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
     OtherHistory "other-history" Outage
         says "{} does not replicate from the master: {}"
-        means "This Redis and the master hold unrelated data, for example because two separate hives have found each other. Replication would overwrite the data of this Redis, so both keep their data until you decide."
-        advice ["Look at the keys of this Redis, and decide whether you need them. If you do, copy them to the master first, for example with `MIGRATE`:",
+        means "{pod} and the master hold unrelated data, for example because two separate hives have found each other. Replication would overwrite the data of {pod}, so both keep their data until you decide."
+        advice ["Look at the keys of {pod}, and decide whether you need them. If you do, copy them to the master first, for example with `MIGRATE`:",
             "$ {redis-cli}",
-            "When you no longer need the data of this Redis, restart it. Without a volume, that destroys its data for good, and it then copies the master:",
+            "When you no longer need the data of {pod}, restart it. Its data is then replaced for good by the data of the master:",
             "$ {restart}"]
         see "operate/restore.md#restore-some-keys";
     NoEpoch "no-epoch" Outage
         says "{} cannot lead: the counter of elections (the epoch) has reached its limit"
-        means "No further leader can be elected. Normal operation never gets near this limit, so someone has probably forged messages between the sidecars. The Redis servers still have their data."
-        advice ["Do not restart the pods, because without volumes that destroys the data. First save the data to a file, and continue only if the command succeeds:",
+        means "The hive has no leader and cannot elect one any more, so clients cannot write. Normal operation never gets near this limit, so someone has probably forged messages between the sidecars. The Redis servers still have their data."
+        advice ["Do not restart the pods, because without volumes that destroys the data. First save the data to a file. This command fetches the newest data, whichever pod has it. Continue only if it succeeds:",
             "$ {redis-hive} backup - >hive.rdb",
-            "Install a new hive under another name, with a new secret, and restore that file, or your newest backup, into it. Remove this hive only after you have checked the data in the new one."]
+            "Install a new hive under another name, with a new secret, and restore that file, or your newest backup, into it.",
+            "Check the data in the new hive, and point your applications at it. Only then remove this hive."]
         see "operate/restore.md";
 
     // Risks: one more failure may cost data or service.
@@ -299,39 +313,41 @@ with_cluster_problems! {
         says "the volumes hold different data sets: {}"
         means "The volumes contain unrelated data. One may be left over from an earlier installation, or the hive started empty while its volumes were unavailable. Until you choose, a running hive continues without the differing volume, and a stopped hive does not start."
         advice ["Decide which data to keep. The other data is saved to `rescued/` if its volume has room, and is then overwritten, so take a snapshot of the volumes if you are not sure.",
-            "Run this command with the pods whose data you want to OVERWRITE in place of UNWANTED. The message above shows the names for each choice:",
+            "Replace UNWANTED with the pods whose data you want to overwrite:",
             "$ {redis-hive} start-without UNWANTED"]
         see "operate/troubleshooting.md#the-volumes-hold-different-data-sets";
     RescueBlocks "rescue-blocks" Risk
         says "{} does not replicate from the master, because it cannot save its own data first"
         means "This Redis may hold acknowledged writes that the master does not have. The sidecar wants to save them to `rescued/` on the volume before a full sync overwrites them, but cannot write there. Until then, the hive has one replica fewer."
         advice [ENLARGE_VOLUME,
-            "Only if you cannot make room and do not need these writes, discard the data of {pod} for good. It then copies the master:",
+            "Only if you cannot make room and do not need these writes, discard the data of {pod} for good. Despite the name of the command, the pod stays in the hive, and copies the master:",
             "$ {redis-hive} start-without {members}"]
         see "operate/volumes.md#get-data-from-a-rescued-aof";
     RedisLogin "redis-login" Risk
         says "{}: Redis does not accept the credentials or their rights: {}"
-        means "The sidecar cannot manage its Redis, because the password or the user is wrong, the user is missing a permission, or `AUTH` is renamed. The data in this Redis is untouched, but it cannot take over in a failover."
-        advice ["Make sure that `--redis-password-file` (on Kubernetes, the key `redis-password` of the release's Secret) has the password of Redis, and that `--redis-username` names the right ACL user.",
-            CHECK_PERMISSIONS]
+        means "The sidecar cannot manage its Redis, because the password or the user is wrong, or the user is missing a permission. Renaming `AUTH` has the same effect. The data in this Redis is untouched, but it cannot take over in a failover."
+        advice ["If the error is WRONGPASS or NOAUTH, make sure that `--redis-password-file` (on Kubernetes, the key `redis-password` of the release's Secret) has the password of Redis, and that `--redis-username` names the right ACL user.",
+            "If the error is NOPERM, give that user the missing permissions. The manual has the complete ACL rule."]
         see "reference/redis.md#the-redis-user-of-the-hive";
     SyncRights "sync-rights" Risk
         says "{}: the Redis user of the sidecars may not use the channels of --sync-replicas: {}"
         means "The sidecars use Pub/Sub channels to confirm that a write has reached a replica. Without permission to use them, writes cannot be acknowledged. The data that is already stored is not affected."
-        advice ["Check whether applications share the Redis user of the sidecars. The next step replaces the channels of that user, so append any channels that they need.",
-            "Connect to each Redis, and run `ACL SETUSER USER +@pubsub resetchannels &redis-hive:*`, with the user of the sidecars in place of USER. Add the same rules to your ACL configuration. For {pod}:",
-            "$ {redis-cli}"]
+        advice ["Open redis-cli on each Redis. For {pod}:",
+            "$ {redis-cli}",
+            "The next step takes all other channels away from the user of the sidecars. If your applications log in as the same user, note their channels, and append each as &NAME.",
+            "Run `ACL SETUSER USER +@pubsub resetchannels &redis-hive:*`, where USER is the user of the sidecars. Add the same rules to your ACL configuration."]
         see "reference/redis.md#the-redis-user-of-the-hive";
     RedisTls "redis-tls" Risk
         says "{}: no TLS connection to Redis: {}"
         means "The sidecar does not trust the certificate of its Redis, or Redis does not trust the certificate of the sidecar. The data in this Redis is untouched, but the sidecar cannot manage it."
-        advice ["Correct the certificates. They must be valid now, be signed by the configured CA, and include the name that the sidecar expects. This command tests them:",
+        advice ["Correct the certificates, on Kubernetes in the TLS Secret. They must be valid now, be signed by the configured CA, and include the name that the sidecar expects. This command tests them:",
             "$ {redis-hive} check"]
         see "connect/tls.md";
     RedisOld "redis-old" Risk
         says "{} cannot be used: {}"
         means "Redis versions before 6.2 do not have the commands that a safe failover needs, so the sidecar leaves this Redis and its data alone."
-        advice ["Upgrade this server to Redis 6.2 or later, or to Valkey. Save its data first if you need it."];
+        advice ["If you need the data of this Redis, run SAVE, and copy the RDB file to another machine. Without a volume, the upgrade erases the data.",
+            "Upgrade to Redis 6.2 or later, or to Valkey."];
     RedisCluster "redis-cluster" Risk
         says "{} cannot be used: {}"
         means "This Redis runs in cluster mode, where the sidecar of a hive cannot set up replication. The sidecar leaves this Redis and its data alone."
@@ -340,37 +356,40 @@ with_cluster_problems! {
     RedisUnusable "redis-unusable" Risk
         says "{} cannot be used: {}"
         means "The sidecar does not understand the answers at this address. The server there is not Redis, expects TLS, or has the command `INFO` renamed. The sidecar has not changed any data."
-        advice ["Set `--redis` to the address of the local Redis, set `--redis-tls` if Redis expects TLS, and remove any `rename-command` from {redis config}. Then test the connection:",
+        advice ["If this Redis holds the only copy of data that you need, run SAVE, and copy the RDB file to another machine. The next step can restart Redis.",
+            "Fix the cause that applies: a wrong address in `--redis`, a missing `--redis-tls`, or a line `rename-command INFO` in {redis config}. Then test the connection:",
             "$ {redis-hive} check"];
     RedisCannotStart "redis-cannot-start" Risk
         says "Redis does not start: {}"
         means "Redis, or the script that starts it, has rejected its configuration or the files on its volume. These files are unchanged, but this Redis can be neither master nor replica until it starts."
-        advice ["Read the whole error in the log of Redis. If it names a setting, correct that setting:",
+        advice ["Read the whole error in the log of Redis:",
             "$ {redis log}",
+            "If it names a setting, correct that setting.",
             "If it names a damaged file, take a snapshot of the volume before you try a repair, because `redis-check-aof --fix` drops all writes after the damage. While another pod is the master, it is simpler to give this pod an empty volume, as the manual describes."]
         see "operate/volumes.md#faults-of-disks"
         because DiskFull DiskFails;
     DataNotLoaded "data-not-loaded" Risk
         says "the volume has data that Redis does not load: {}. Redis only loads the AOF in {}"
-        means "These files may contain newer data than the AOF, so this Redis is not allowed to become the master. If no other Redis is still running with the data, writes stay down until you decide. Nothing has been deleted."
-        advice ["Compare the dates and sizes of the files:",
+        means "Besides its AOF, the volume has extra data files that Redis ignores. They may contain newer data, so this Redis is not allowed to become the master. If no other Redis is still running with the data, writes stay down until you decide. Nothing has been deleted."
+        advice ["Compare the dates and sizes of the AOF and of the extra files:",
             "$ {beside redis}ls -lR {data}",
-            "If the AOF has the data that you want, move the other files into the directory `rescued/` on the same volume, where they are kept but ignored. To load the other files instead, follow the manual."]
+            "If the AOF has the data that you want, move the extra files to the directory `rescued/` on the same volume. The sidecar then continues by itself.",
+            "If you want the data of the extra files instead, follow the manual."]
         see "operate/volumes.md#begin-with-existing-files";
     LoadIncomplete "load-incomplete" Risk
         says "Redis has skipped commands while loading its AOF, so it does not become master while the file {} exists"
-        means "The data in this Redis is incomplete, but the whole AOF has been saved to `rescued/` on the volume. If a master is running, this Redis copies the data from it. Otherwise writes stay down until you act."
+        means "The data in this Redis is incomplete, but the whole AOF has been saved to `rescued/` on the volume. If a master is running, this Redis copies the data from it. Otherwise writes stay down until this Redis has loaded its whole AOF."
         advice ["Read in the log of Redis which commands were skipped:",
             "$ {redis log}",
-            "Fix the cause. Usually the user `default` needs the permissions `~* &* +@all`, or `databases` has to be set back to its former value. Then restart this Redis, so that it loads its AOF again:",
+            "Fix the cause in the configuration of Redis. Usually the user `default` needs the permissions `~* &* +@all`, or `databases` has to be set back to its former value. Then restart this Redis, so that it loads its AOF again:",
             "$ {restart}",
             "Only if you cannot fix the cause, and accept losing the skipped writes, delete the marker file:",
             "$ {beside redis}rm {data}/redis-hive.incomplete"]
         see "operate/volumes.md#faults-of-disks"
         because ReplayDenied;
     DataFlushed "data-flushed" Risk
-        says "the Redis of {} has discarded its data for a full sync that failed, but its volume still has that data"
-        means "This Redis is empty in memory, so it does not count as a replica until a full sync succeeds. If the hive has no master, it waits for the data on this volume instead of starting empty."
+        says "the Redis of {} has emptied its memory for a full sync that failed, but its volume still has the data"
+        means "This Redis is empty in memory, so it does not count as a replica until a full sync succeeds. The data on its volume is intact. If the hive has no master, writes stay down until this Redis has loaded that data again."
         advice ["If the hive has a master, read in the log of Redis why the full sync fails:",
             "$ {redis log}",
             "If the hive has no master, restart this Redis, so that it loads its volume again. Do not delete the volume:",
@@ -378,9 +397,10 @@ with_cluster_problems! {
         see "operate/volumes.md#faults-of-disks"
         because CopyFormat CopyEnds ResyncFails;
     ReplayDenied "replay-denied" Risk
-        says "after a restart Redis skips the transactions and scripts in its AOF, because the user `default` may not write everything: {}"
-        means "Redis loads its AOF with the permissions of the user `default`, even if that user is disabled. No data is lost yet. But after a restart of all pods, writes would stay down until this is fixed. In a hive, pods with new volumes cannot join either."
-        advice ["Do not disable the user `default` while clients still log in with it. Give it the permissions `~* &* +@all` in the ACL configuration of every Redis. If clients must not have these permissions, move them to a user of their own first.",
+        says "after a restart Redis would skip the transactions and scripts in its AOF, because the user `default` is missing permissions: {}"
+        means "Redis loads its AOF with the permissions of the user `default`, even if that user is disabled. No data is lost. But if all pods restarted before you fix this, none could become the master. A pod with a new volume may also be unable to join."
+        advice ["If clients log in as `default` and must not get all permissions, first move them to a user of their own.",
+            "Append `~* &* +@all` to the rule of the user `default` in {redis config}, or in your ACL file.",
             RESTART_IN_TURN]
         see "operate/volumes.md#faults-of-disks";
     UnsafeSetting "unsafe-setting" Risk
@@ -390,15 +410,16 @@ with_cluster_problems! {
             "$ {redis-cli}"]
         see "reference/redis.md#the-start-script";
     MetadataRefused "metadata-refused" Risk
-        says "the sidecar cannot note in Redis how recent the data is, because Redis refused CONFIG SET cluster-announce-hostname: {}"
-        means "The sidecar keeps that note in this setting, which has no other use outside Redis Cluster. Without that note, a Redis with older data could be elected after the sidecar restarts, which would lose writes."
+        says "Redis refused CONFIG SET cluster-announce-hostname: {}"
+        means "The sidecar borrows this Redis setting, which a hive does not otherwise use, to store how recent the data is. It cannot do that now. If the sidecar restarts, a Redis with older data could therefore be elected master, which would lose writes."
         advice [ALLOW_CONFIG]
-        see "reference/guarantees.md#split-brain";
+        see "reference/redis.md#the-redis-user-of-the-hive";
     RedisAbsent "redis-absent" Risk
         says "Nothing listens on {}"
         means "The Redis beside this sidecar has not started yet, has stopped, or listens on another address. Until it is back, the hive has one copy of the data fewer."
-        advice ["Read in the log of Redis why it is not running. If it is running, set `--redis` of the sidecar to its address:",
-            "$ {redis log}"]
+        advice ["Read in the log of Redis why it is not running:",
+            "$ {redis log}",
+            "If it is running, set `--redis` of the sidecar to its address."]
         because DiskFull DiskFails;
     RedisUnreachable "redis-unreachable" Risk
         says "There is no network route to {}"
@@ -410,12 +431,14 @@ with_cluster_problems! {
         means "The Redis beside this sidecar hangs or is overloaded, or the sidecar uses TLS (`--redis-tls`) and Redis does not. If this Redis is the master, a replica takes over after `--redis-timeout`, which can lose the last writes in the available mode."
         advice ["Look for slow commands, swapping or a lack of CPU:",
             "$ {redis log}",
-            "$ {load}"];
+            "$ {load}",
+            "If Redis is idle, check that it uses TLS if the sidecar does."];
     RedisCloses "redis-closes" Risk
         says "{} closes every connection without an answer"
         means "The sidecar cannot use its Redis. Usually Redis expects TLS and the sidecar does not use it. A Redis with TLS also behaves like this when it has reached `maxclients`. Its data is untouched."
-        advice ["Check that `--redis` is the address of Redis, and that `--redis-tls` is set if Redis uses TLS. If both are right, raise `maxclients`. The log of Redis shows failed TLS handshakes:",
-            "$ {redis log}"];
+        advice ["Look for failed TLS handshakes in the log of Redis:",
+            "$ {redis log}",
+            "If there are any, set `--redis-tls` on the sidecar. If not, check that `--redis` is the address of Redis, and that Redis has not reached `maxclients`."];
     RedisBusy "redis-busy" Risk
         says "{}: Redis is busy with {}"
         means "Redis answers no other commands while it loads its data or runs a long script. The sidecar waits for it and starts no failover, so no data is lost."
@@ -424,16 +447,17 @@ with_cluster_problems! {
     RedisFull "redis-full" Risk
         says "{} accepts no further connections: {}"
         means "Clients use all the connections that `maxclients` allows, so new clients and the sidecar cannot connect. Redis keeps its data and its role."
-        advice ["If you have an open connection to this Redis, raise `maxclients` over it with `CONFIG SET`. Otherwise free some connections first, for example by stopping an application instance that you can spare.",
+        advice ["If you have an open connection to this Redis, use it to run `CONFIG SET maxclients` with a higher number. Otherwise free some connections first, for example by stopping an application instance that you can spare.",
             "Put the higher `maxclients` into {redis config}, or reduce the connection pools of your applications."];
     RedisProtected "redis-protected" Risk
         says "{} accepts connections only from its own pod: {}"
         means "This Redis has no password, so its protected mode rejects the other pods. They cannot replicate from it, and its data would be lost with it."
         advice [LEAVE_PROTECTED_MODE];
     RedisBound "redis-bound" Risk
-        says "only its own pod can use the Redis at {}: it does not listen there, because of {}"
+        says "only its own pod can use this Redis: it does not listen on {}, because of {}"
         means "Other pods cannot replicate from this Redis, and clients cannot reach it. Its data is untouched. This pod is not ready, and its Redis becomes master only if no other Redis can."
-        advice ["Redis needs the setting `bind * -::*`, and should have a password first. Do not restart it, because it may hold the only copy of the data. With Redis 7 or Valkey, apply the setting at run time:",
+        advice ["Check that Redis requires a password, because the next step opens it to the network.",
+            "Set `bind * -::*` at run time, which needs Redis 7 or Valkey. Avoid a restart, because this Redis may hold the only copy of the data:",
             "$ {redis-cli: CONFIG SET bind \"* -::*\"}",
             "Once the replicas are in sync, put the setting into {redis config}."];
     RedisClosed "redis-closed" Risk
@@ -441,14 +465,17 @@ with_cluster_problems! {
         means "Other pods cannot replicate from this Redis, and clients cannot reach it. Its data is untouched. This pod is not ready, and its Redis becomes master only if no other Redis can."
         advice [LEAVE_PROTECTED_MODE];
     RedisRelogin "redis-relogin" Risk
-        says "only its own pod can use the Redis at {}: a new login is refused: {}"
-        means "The password of this Redis was changed, but the sidecar still has the old one, so only existing connections work. The data is untouched. This pod is not ready, and its Redis becomes master only if no other Redis can."
-        advice ["Put the new password into `--redis-password-file` (on Kubernetes, the key `redis-password` of the release's Secret). The sidecar reads it without a restart. If the change was a mistake, log in with the new password, and add the old one again with `ACL SETUSER`."]
+        says "the sidecars can no longer log in to the Redis at {}: {}"
+        means "The password of this Redis was changed, but the sidecars still have the old one, so only existing connections work. The data is untouched. This pod is not ready, and its Redis becomes master only if no other Redis can."
+        advice ["If the change was intended, add the new password as the first line of `--redis-password-file` (on Kubernetes, the key `redis-password` of the release's Secret). Keep the old password on the second line, because the other pods still need it. Then finish the rotation as the manual describes.",
+            "If the change was a mistake, log in with the new password, and run `ACL SETUSER USER >OLD_PASSWORD`, with the user and the password that the sidecars use."]
         see "operate/rotation.md#a-new-password";
     PeerLogin "peer-login" Risk
         says "{} cannot log in to the Redis of {}: {}"
         means "These pods have different passwords, users or certificates for Redis, so they cannot replicate from each other. No data is lost yet, but it has fewer copies than it should."
-        advice ["Do not restart the master until a replica is in sync. Give every Redis the current password of the master, and every sidecar the same `--redis-password-file`, `--redis-username` and `--redis-ca`. If you are in the middle of changing a password, finish the steps in the manual."]
+        advice ["Do not restart the master until a replica is in sync, because it may hold the only copy of the data.",
+            "If you are changing the password, a step was probably skipped. Add the missing password to every running Redis, as step 1 of the rotation in the manual does.",
+            "Otherwise, compare `--redis-password-file`, `--redis-username` and `--redis-ca` of the two sidecars, and use the values of the master for both."]
         see "operate/rotation.md#a-new-password";
     RedisIsolated "redis-isolated" Risk
         says "no other sidecar can connect to the Redis of {}, although it is running"
@@ -459,7 +486,7 @@ with_cluster_problems! {
     CopyRights "copy-rights" Risk
         says "no replica can copy from the Redis at {}: the Redis user of the sidecars may not run {}"
         means "Replicas log in as this user. If this Redis is the master, they receive no data, so new writes exist in only one place. This pod is not ready, and its Redis does not become master while another Redis can."
-        advice ["Run `ACL SETUSER USER +psync +sync +replconf` on this Redis, with the user of the sidecars in place of USER:",
+        advice ["Run `ACL SETUSER USER +psync +sync +replconf` on this Redis, with the user of the sidecars (`--redis-username`) in place of USER. This command opens redis-cli:",
             "$ {redis-cli}",
             "Add the same rules to your ACL configuration, and remove any `rename-command` for these commands."]
         see "reference/redis.md#the-redis-user-of-the-hive";
@@ -482,26 +509,29 @@ with_cluster_problems! {
         advice [ASK_ITS_SIDECAR]
         because PeerLogin;
     PeerRefused "peer-refused" Risk
-        says "{} answers, but is not a node of this hive: it {}"
+        says "the sidecar at {} answers, but is ignored, because it {}"
         means "Sidecars with different secrets or hive names ignore each other. In the available mode, each group can elect its own master, and the writes of one group are lost when they join again."
-        advice ["Look for a pod with this address. If it is not part of this hive, there is nothing to do:",
+        advice ["Look for a pod with this address:",
             "$ {list}",
-            "If both groups of pods have accepted writes, stop the applications, and back up each group to a file of its own, because the next step overwrites the data of one group. For this group:",
+            "If that pod belongs to another installation, there is nothing to do. If the secret has just been changed, wait two minutes, until it has reached all pods.",
+            "Otherwise the hive has split in two, and joining the halves can overwrite the data of either. Stop the applications, and take this backup. Then repeat it in the ignored pod, with another file name:",
             "[here] $ {redis-hive} backup - >{pod}.rdb",
-            "Give all sidecars the same `--secret-file` (on Kubernetes, the key `hive-secret` of the release's Secret) and `--name`."]
+            "Undo the change that gave the sidecars different secrets (`--secret-file`) or hive names (`--name`). Check the data, restore a backup if needed, and start the applications again."]
         see "operate/rotation.md#a-new-secret-of-the-nodes";
     MemberTwice "member-twice" Risk
         says "{} has the name {}, and so has another sidecar: neither counts for the quorum"
         means "Each name has one vote in elections, so both sidecars are ignored, and the hive may lose its quorum. This happens when a pod is replaced while the old one still runs, or when two sidecars are given the same name. The data is untouched."
-        advice ["Compare the two addresses with the pods that should exist. An address that is not listed belongs to an old pod:",
+        advice ["List the sidecars, with their addresses and machines, and then the pods that should exist:",
             "[here] $ {redis-hive} status --all",
             "$ {list}",
-            "Log in to the Kubernetes node of the old pod, and stop only its Redis and its sidecar. Shutting the whole machine down would also stop any other pod of the hive there. If both sidecars are meant to run, give each its own `--member-name` instead."]
+            "If both sidecars with this name belong to pods that should exist, give each its own `--member-name`.",
+            "Otherwise, one of them is left over from a replaced pod. Log in to its machine, and stop that sidecar and its Redis. Do not shut the machine down, because another pod of the hive may run there."]
         see "reference/guarantees.md#members";
     MembersConflict "members-conflict" Risk
         says "--members and --quorum of {} conflict with those of {}, so they do not vote for each other"
         means "The list of voting pods (`--members`) was changed too much in one step. The old and the new pods could each reach a quorum and elect two masters, so they refuse to work together. Writes may stop, but no data is lost."
-        advice ["Go back to the last working values of `--members` and `--quorum` (chart values `replicas` and `quorum`), and wait until all of those pods are running. With Helm, use an upgrade for this, because a rollback can leave the hive without a leader.",
+        advice ["[kubernetes] Do not use `helm rollback`, which can leave the hive without a leader. Make the next changes with `helm upgrade`.",
+            "Set `--members` and `--quorum` (chart values `replicas` and `quorum`) to their last working values, and wait until all of those pods are running.",
             "Then add or remove only one pod at a time."]
         see "operate/upgrade.md#scale";
     NodeSilent "node-silent" Risk
@@ -524,9 +554,10 @@ with_cluster_problems! {
     MemberMissing "member-missing" Risk
         says "{} is missing: {} of the {} members of the hive are left"
         means "This pod has stopped, or has not started yet. The quorum does not shrink when a pod is gone, so the next failure may stop writes: do not drain or restart anything until the pod is back. In the durable and persistent modes, losing one pod loses no acknowledged write."
-        advice ["[kubernetes] Check the pod, and the Kubernetes node on which it ran. If either is only restarting, wait. If the pod is Pending, its events say why, for example that no other node has room. If an upgrade or a rollback has removed the pod by mistake, upgrade with the last working values:",
+        advice ["[kubernetes] Check the pod, and the Kubernetes node on which it ran. If either is only restarting, wait. If the pod is Pending, its events say why, for example that no other node has room:",
             "$ {describe}",
             "$ {kubectl for nodes} get node {machine}",
+            "[kubernetes] If an upgrade or a rollback has removed the pod by mistake, upgrade with the last working values.",
             "[elsewhere] Find out why {pod} is not running, and start it again:",
             "$ {describe}",
             REPLACE_MACHINE]
@@ -539,8 +570,9 @@ with_cluster_problems! {
     MisConf "misconf" Risk
         says "The last save of Redis to disk failed: while persistence is on, Redis refuses writes with MISCONF"
         means "Redis could not write to its disk, usually because the disk is full. The data in memory is intact, but the latest writes are not on disk, so do not restart this Redis."
-        advice ["Read the error in the log of Redis. If the disk is full, enlarge it. Do not delete the RDB and AOF files of Redis to make room:",
-            "$ {redis log}"];
+        advice ["Read the error in the log of Redis:",
+            "$ {redis log}",
+            "If the disk is full, enlarge it. Do not delete the RDB and AOF files of Redis to make room."];
     DiskFull "disk-full" Risk
         says "the disk of {} is full: {}"
         means "Redis needs room for a second AOF whenever it rewrites that file. Once it cannot write, it refuses writes or exits, and a replica takes over if it was the master. The data that is already stored is intact."
@@ -569,8 +601,9 @@ with_cluster_problems! {
         see "runbook.md#redishivediskslow";
     NotRecorded "not-recorded" Risk
         says "the state file on the volume of {} has not been updated for {} s: {}"
-        means "The sidecar notes in this file (`redis-hive.record`) how recent the data on the volume is. If all pods stopped now, this volume would look older than it is. After a full sync, this is normal until Redis has rewritten its AOF."
-        advice ["Do not restart the other pods for now. If Redis is rewriting its AOF, wait. Otherwise test the volume, and fix what the test reports:",
+        means "The sidecar notes in this file (`redis-hive.record`) how recent the data on the volume is. No data is lost, but if all pods stopped now, the hive could not rely on this volume for the latest writes. After a full sync, this is normal until Redis has rewritten its AOF."
+        advice ["Do not restart any pod until this problem is gone. After a full sync, just wait.",
+            "If the problem lasts, test the volume, and fix what the test reports:",
             "$ {redis-hive} check"]
         see "runbook.md#redishivenotrecorded"
         because DiskFull DiskFails RewriteFails DiskSlow;
@@ -580,7 +613,7 @@ with_cluster_problems! {
         advice [ASK_ITS_SIDECAR];
     ResyncFails "resync-fails" Risk
         says "{} began a full resync {} times and never completed it{}. Possible causes: {}, or the connection breaks, or a server has too little memory or disk space"
-        means "The replica in the message cannot get the data, so it cannot take over if the master fails. The sidecar raises the settings named in the message on the running Redis, and tries again. After six failures it pauses between attempts, because each one slows the master down."
+        means "A replica cannot get the data, so it cannot take over if the master fails. The sidecar raises each Redis setting named above, and tries again. After six failures it pauses between attempts, because each one slows the master down."
         advice ["Wait for the next attempt, and do not restart the master. If the full sync still fails, look for a lack of memory or disk space in the Redis logs of both the master and the replica. For {pod}:",
             "$ {redis log}",
             "Once the replica is in sync, put the raised values into {redis config}, so that they survive a restart. They are in the log of the sidecar:",
@@ -590,7 +623,7 @@ with_cluster_problems! {
     CopyFormat "copy-format" Risk
         says "{} cannot load a copy of {}: it receives no data"
         means "The replica runs an older Redis than the master, or a different product, and cannot read its RDB format. It keeps the data that it has but gets no new writes, so it cannot safely take over."
-        advice ["Back up the data, because the master may have the only current copy:",
+        advice ["Back up the data, because the master may have the only current copy. This command fetches the current data, whichever pod runs it:",
             "[here] $ {redis-hive} backup - >hive.rdb",
             "Upgrade the replica to the version of the master, or finish the rollout that does so. Do not downgrade the master, and do not kill it before a replica is in sync."]
         see "operate/upgrade.md";
@@ -599,12 +632,12 @@ with_cluster_problems! {
         means "This replica runs an older Redis than the master, or is missing a module or a command, so its data now differs. It does not count as a replica until it has done a full sync, which it tries at most once a minute. The master has all the data."
         advice ["Find the skipped command in the log of this Redis:",
             "$ {redis log}",
-            "Run the same server version everywhere, with the same modules and `rename-command` settings."]
+            "Give this replica the version, the modules and the `rename-command` settings of the master. Do not downgrade the master."]
         see "operate/upgrade.md";
     CopyEnds "copy-ends" Risk
         says "{} exits each time it receives a copy of the data"
-        means "The replica in the message crashes during every full sync, so it has no data and cannot take over if the master fails. The data on the master is not affected."
-        advice ["Find the pod that keeps restarting, and read the log of its Redis from before the last restart:",
+        means "That Redis is a replica, and crashes during every full sync, so it has no data and cannot take over if the master fails. The data on the master is not affected."
+        advice ["Read the log of the replica from before its last restart. It is the pod with a growing number of restarts in this list:",
             "$ {list}",
             "Fix the cause. Usually the replica needs as much memory as the master, or the same modules and `databases` setting."]
         see "operate/troubleshooting.md#a-full-sync-never-ends"
@@ -620,39 +653,43 @@ with_cluster_problems! {
     NoCopy "no-copy" Risk
         says "no replica is in sync: the data is in one place"
         means "Only the master has the current data. If it fails now, recent writes are lost, or all data if the hive has no volumes."
-        advice ["Do not restart the master. Look for pods that are down or still starting, and bring them back. A hive needs at least two pods with a Redis:",
-            "$ {list}"]
+        advice ["Do not restart the master. Look for pods that are down or still starting, and bring them back:",
+            "$ {list}",
+            "If the hive has only one pod with a Redis, add another."]
         because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     OneCopy "one-copy" Risk
         says "only one replica is in sync: after the next failure the data is in one place"
         means "The hive should have more replicas, but only the master and one replica have the current data. No data is lost."
-        advice ["Look for pods that are down or still starting, and bring them back. Do not drain or restart anything else meanwhile:",
-            "$ {list}"]
+        advice ["Look for pods that are down or still starting, and bring them back:",
+            "$ {list}",
+            "Do not drain or restart anything else meanwhile."]
         because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     CopyBehind "copy-behind" Risk
         says "the replica {} is not in sync: {}"
         means "This is normal for a pod that has just started. Until this Redis has caught up, it serves no reads, and does not become master while another Redis has newer data. The data on the master is not affected."
-        advice ["Wait. If it takes longer than copying your data should, read the log of this Redis. If it cannot connect, check that no firewall or NetworkPolicy blocks port 6379 of the master:",
-            "$ {redis log}"]
+        advice ["Wait. If it takes longer than copying your data should, read the log of this Redis:",
+            "$ {redis log}",
+            "If it cannot connect, check that no firewall or NetworkPolicy blocks port 6379 of the master."]
         because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds ResyncFails RedisSilent SyncQueued PeerLogin RedisElsewhere MasterAuth Paused;
     StandbyBehind "standby-behind" Risk
         says "this standby site is behind the primary site {}: {}"
         means "This hive continuously copies another hive, the primary site, so that it can replace that site in a disaster. It is missing the latest writes now."
-        advice ["Check the primary site, and the network between the two sites. This command shows how far the copy has come:",
+        advice ["Check the primary site, and the network between the two sites. If the primary site still works, repair the connection and stop here. This command shows how far the copy has come:",
             "[here] $ {redis-hive} import status",
-            "Lag alone is no reason for the next command. Only if the primary site is lost, let this hive take over. First make sure that no client can reach that site, because a site that is only cut off still accepts writes. The writes that have not arrived are lost:",
+            "If the primary site is lost, block all clients from it, because a site that is only cut off still accepts writes. Then let this hive take over. This command loses the writes that have not arrived:",
             "[here] $ {redis-hive} import cutover --force"]
         see "operate/standby.md#promote";
     CopyLags "copy-lags" Risk
         says "the replica {} is more than {} MiB behind the master"
-        means "Clients write faster than this replica can keep up. If it had to take over now, the writes that it has not received would be lost."
+        means "Clients write faster than this replica can keep up. In the available mode, a failover to this replica would lose the writes that it has not received. In the other modes, writes become slow if they have to wait for it."
         advice ["Check whether {pod} is short of CPU or network bandwidth, and give it more, or reduce the rate of writes:",
             "$ {load}"];
     Stopping "stopping" Risk
-        says "this sidecar has received SIGTERM and is still running: {}"
+        says "this sidecar has received SIGTERM and is still running ({})"
         means "This pod delays its shutdown because the hive still needs it, for the reason given. Killing it now could stop writes or lose data. It is killed anyway when its grace period ends, by default after ten minutes."
-        advice ["Leave this pod running. Find the other pod that is down or not ready, and repair it. This pod then stops by itself:",
-            "$ {list}"]
+        advice ["Leave this pod running. Find the other pod that is down or not ready, and repair it:",
+            "$ {list}",
+            "Wait until this pod stops by itself."]
         see "operate/troubleshooting.md#a-pod-does-not-stop"
         because OneCopy NoCopy;
     SameMachine "same-machine" Risk
@@ -663,7 +700,7 @@ with_cluster_problems! {
     NoBootFence "no-boot-fence" Risk
         says "the Redis of {} was started without the boot fence (--replicaof 127.0.0.1 1)"
         means "This option makes Redis start as a replica of an unused address, until the sidecar gives it a role. Without it, a master that restarts quickly comes back as an empty master, and its replicas delete all their data to copy it."
-        advice ["Check that all replicas are in sync. Then add `--replicaof 127.0.0.1 1 --replica-serve-stale-data no` to the command that starts Redis, or use the start script that comes with redis-hive. The next start of Redis is then safe.",
+        advice ["Check that all replicas are in sync. Then add `--replicaof 127.0.0.1 1 --replica-serve-stale-data no` to the command that starts Redis, or use the start script that comes with redis-hive. The change takes effect when the pods are recreated.",
             RESTART_IN_TURN];
 
     // No risk yet.
@@ -671,13 +708,17 @@ with_cluster_problems! {
     MissingFlag "missing-flag" Notice
         says "the local Redis was started without {}"
         means "redis-hive needs this Redis option. The sidecar has set it on the running server, so no data is at risk now, but the option is missing for a moment after each restart of Redis."
-        advice ["Add the option to the command that starts Redis, or use the start script that comes with redis-hive. It takes effect with the next restart, which is not urgent."]
+        advice ["Add the option to the command that starts Redis, or use the start script that comes with redis-hive. You do not need to restart Redis for this."]
         because NoBootFence;
     Persistent "persistent" Notice
         says "Redis writes its data to disk ({}): after a restart it loads old data"
         means "This hive is set up to keep its data only in memory, so the sidecar does not track how old the files of Redis are. After a restart, this Redis could be elected with outdated data."
-        advice ["If you want the data to survive the loss of all pods, switch the hive to the persistent mode as the manual describes, and skip the next step.",
-            "Only if the data may live in memory alone, add `--save \"\" --appendonly no` to the command that starts Redis. Move the old RDB and AOF files away before Redis starts again, so that it does not load them."]
+        advice ["If you want the data to survive the loss of all pods, switch the hive to the persistent mode as the manual describes, and stop here.",
+            "Otherwise turn saving off on the running Redis:",
+            "$ {redis-cli: CONFIG SET save \"\"}",
+            "$ {redis-cli: CONFIG SET appendonly no}",
+            "Move the old RDB and AOF files out of the directory of Redis, so that it cannot load them again.",
+            "Only after that, add `--save \"\" --appendonly no` to the command that starts Redis."]
         see "operate/volumes.md";
     BusyThreshold "busy-threshold" Notice
         says "busy-reply-threshold ({} ms) is too long for --redis-timeout ({} ms): make --redis-timeout at least 1 s longer than busy-reply-threshold"
@@ -716,38 +757,39 @@ with_cluster_problems! {
     RedisOpen "redis-open" Notice
         says "the Redis at {} accepts clients without a login"
         means "The sidecar logs in with a password, but the Redis user `default` has none. Anyone who reaches the port can read the data, and may be able to change it."
-        advice ["Make sure that all your applications log in with a password, because the next step locks out any that do not. Look up the password that they and the sidecars send for the user `default`.",
-            "Connect to each Redis, and run `ACL SETUSER default resetpass >PASSWORD`, with that password in place of PASSWORD. For {pod}:",
+        advice ["Make sure that all your applications log in with a password, because the next step locks out any that do not. Collect every password that applications and sidecars send for the user `default`: at present, any password works.",
+            "Connect to each Redis, and run `ACL SETUSER default resetpass >PASSWORD`, with one `>PASSWORD` for each of these passwords. This command opens redis-cli on {pod}:",
             "$ {redis-cli}",
-            "Put the same password into your ACL configuration. Leave the permissions of `default` as they are, because Redis needs them to load its AOF."]
+            "Put the same passwords into your ACL configuration. Leave the permissions of `default` as they are, because Redis needs them to load its AOF."]
         see "reference/redis.md#the-redis-user-of-the-hive";
     RescueUnpaused "rescue-unpaused" Notice
         says "the sidecar could not pause writes while it saved the data of a former master: {}"
-        means "Before a full sync overwrites the data of a former master, the sidecar saves that data to a file. It was not allowed to pause clients meanwhile, so the file may be missing their last writes. The data on the current master is not affected."
-        advice [CHECK_PERMISSIONS]
+        means "When a former master has writes that the new master does not have, its sidecar saves them to a rescue file. On {pod}, clients could keep writing during that save, so the file may be incomplete. This only matters if you recover keys from it. The hive itself works normally."
+        advice ["Nothing is urgent. So that the next rescue file is complete, allow the Redis user of the sidecar to run CLIENT PAUSE and CLIENT UNPAUSE. The manual has the complete ACL rule."]
         see "reference/redis.md#the-redis-user-of-the-hive";
     RescueFails "rescue-fails" Notice
-        says "The copy of the Redis at {} could not be saved before it is discarded: {}"
-        means "Before a full sync overwrites the data of a former master, the sidecar tries to save that data to a file. This has failed, so writes that only this Redis had may be lost. The data on the current master is not affected."
+        says "The old data of the Redis at {} could not be saved before a full sync: {}"
+        means "Before a full sync overwrites the data of a former master, the sidecar tries to save that data to a file. This has failed. If `status` also reports `rescue-blocks`, the data is still there. Otherwise, writes that only this Redis had are lost. The data on the current master is not affected."
         advice ["To let it succeed next time, make sure that the directory in `--rescue-dir`, or the volume of Redis, is writable and has free space. If the data was too large, raise `--rescue-max-bytes`. This notice stays until the next successful save, or until Redis restarts."]
         see "operate/restore.md#restore-some-keys";
     RescuedWrites "rescued-writes" Notice
-        says "{} has saved data that may have acknowledged writes which the master does not have, in {}"
-        means "When this pod rejoined the hive, its volume had data that the master did not have. This can happen after an ordinary crash. The sidecar saved the old files before they were overwritten, and never deletes them. The hive works normally."
-        advice ["If your applications are missing writes, copy the directory to another machine, and get the keys from it as the manual describes.",
+        says "the master may be missing acknowledged writes, so {} has kept its old data in {}"
+        means "When this pod rejoined the hive, its volume had writes that the master did not have. The sidecar cannot tell whether clients were told that these writes succeeded, so it saved the old files, and never deletes them. The hive is running normally without these writes."
+        advice ["To see or recover these writes, copy the directory to another machine, and get the keys from it as the manual describes.",
             "When you no longer need the saved data, delete it for good, with the directory from the message in place of DIRECTORY:",
             "$ {beside redis}rm -r DIRECTORY"]
         see "operate/volumes.md#get-data-from-a-rescued-aof";
     RescuedElsewhere "rescued-elsewhere" Notice
         says "{} has saved old data to rescued/ on its volume"
-        means "When {pod} rejoined the hive, its volume may have had acknowledged writes that the master did not have, so its sidecar saved the old files. The hive works normally."
+        means "The hive is running, but may be missing acknowledged writes that only {pod} had when it rejoined. Its old files were saved, so these writes can be recovered."
         advice [ASK_ITS_SIDECAR];
     OldServerClosed "old-server-closed" Notice
         says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
         means "You were importing data from this old server. In the last step (the cutover), the sidecar made the old server read-only, and then failed before the hive took over. The old server still has all its data, but its clients cannot write."
-        advice ["Check whether the pod named in the message comes back. If it does, wait for it:",
+        advice ["Check whether the pod named in the message is coming back, and if so, wait for it:",
             "$ {list}",
-            "Continue only if you are sure that this pod has stopped for good, and is not just unreachable, because otherwise both servers could accept writes. Connect to the OLD server and run `REPLICAOF NO ONE`, `CLIENT UNPAUSE` and `CONFIG REWRITE`, so that it accepts writes again. Then start the import again."]
+            "Make sure that this pod has stopped for good, and is not just unreachable. Otherwise the next step could leave two servers that accept writes.",
+            "Connect to the OLD server and run `REPLICAOF NO ONE`, `CLIENT UNPAUSE` and `CONFIG REWRITE`, so that it accepts writes again. Then start the import again."]
         see "operate/migrate.md#when-something-fails";
     BackupFails "backup-fails" Notice
         says "{} cannot write a backup: {}"
@@ -769,9 +811,10 @@ with_cluster_problems! {
         means "That Redis has a missing or unsuitable setting, or its settings or users differ from the other servers. No data is lost so far."
         advice [ASK_ITS_SIDECAR];
     MemoryShort "memory-short" Notice
-        says "the Redis of {} uses more than 60 % of its memory: a full resync may need as much again"
+        says "the Redis of {} uses more than 60 % of its memory limit: a full sync can double its memory use"
         means "Redis forks to send a full sync to a replica, and under heavy writes that can double its memory use. Redis could then be killed for running out of memory, just when a replica needs its data. No data is lost so far."
-        advice ["Give Redis more memory (chart value `redis.resources.limits.memory`), or delete keys that you no longer need. Aim for twice as much memory as `maxmemory`. Do not lower `maxmemory` below the size of the data, because Redis would evict keys or refuse writes."];
+        advice ["Raise the memory limit of Redis (chart value `redis.resources.limits.memory`). That restarts the pods and causes full syncs, so choose a time with few writes.",
+            "Or delete keys that you no longer need. Do not lower `maxmemory` below the size of the data, because Redis would evict keys or refuse writes."];
     FileUnusable "file-unusable" Notice
         says "{}: {}; the previous content stays in use"
         means "A file with a password or a certificate has changed, and the new content is unreadable, empty or inconsistent. No data is at risk and everything works for now, but this sidecar could not start again with that file."
@@ -783,14 +826,14 @@ with_cluster_problems! {
         advice ["For a new password, add it to every running Redis, in addition to the old password. Step 1 of the rotation in the manual has the commands for this. For a new certificate, add its CA to the CA file of Redis."]
         see "operate/rotation.md#a-new-password";
     OldLoginUsed "old-login-used" Notice
-        says "The Redis at {} refuses the first password of --redis-password-file and accepted an older one: let Redis accept the first password before you remove the older one"
+        says "The Redis at {} refuses the first password of --redis-password-file, which is the new one, and accepts only an older one"
         means "A password change has stopped halfway. The password file has the new password on its first line, but Redis only accepts the old one below it. Everything works for now, and no data is at risk."
         advice ["Add the new password to every running Redis, in addition to the old password. Step 1 of the rotation in the manual has the commands for this. Remove the old password from the file only after that."]
         see "operate/rotation.md#a-new-password";
     LoginEnds "login-ends" Notice
         says "A new connection to the Redis at {} would fail: {}"
         means "The sidecar is still connected to its Redis, but could not log in again. If that connection breaks, it cannot manage this Redis any more. No data is lost so far."
-        advice ["If the error is about the password, put the password that Redis accepts now into `--redis-password-file`. If it is about a certificate, renew that certificate. On Kubernetes, both come from Secrets.",
+        advice ["If the error is about the password, add the password that Redis accepts now as the first line of `--redis-password-file`, and keep the other lines. If it is about a certificate, renew that certificate. On Kubernetes, both come from Secrets.",
             "The sidecar reads the changed file without a restart. To test the login:",
             "$ {redis-hive} check"]
         see "operate/rotation.md";
@@ -802,8 +845,9 @@ with_cluster_problems! {
     CertificatesUnread "certificates-unread" Notice
         says "Redis could not reload its certificates: {}"
         means "The certificate files of Redis have changed, but the new ones are broken or missing. Redis keeps using the old certificate, so no data is at risk, but it could not start again with these files."
-        advice ["Read the error in the log of Redis. Then correct the files, on Kubernetes by updating the TLS Secret:",
-            "$ {redis log}"]
+        advice ["Read the error in the log of Redis:",
+            "$ {redis log}",
+            "Correct the files, on Kubernetes by updating the TLS Secret."]
         see "operate/rotation.md#new-certificates";
     LoginElsewhere "login-elsewhere" Notice
         says "passwords or certificates for Redis need attention at {}"
@@ -826,9 +870,11 @@ with_cluster_problems! {
     NoSecret "no-secret" Notice
         says "no secret (--secret-file) at {}: anyone who reaches the peer port can read the state and become the leader"
         means "The sidecars do not authenticate each other. Anyone who can connect to port 6390 could pose as a sidecar, and read or replace all data."
-        advice ["Plan for downtime: sidecars with and without a secret ignore each other, so a hive without volumes can lose its data in this change. Stop the writes of your applications, and save the data:",
+        advice ["Plan for downtime: sidecars with and without a secret ignore each other, so a hive without volumes can lose its data in this change. Stop your applications, and save the data:",
             "[here] $ {redis-hive} backup - >hive.rdb",
-            "Give all sidecars the same secret in `--secret-file` (chart values `auth.enabled` and `auth.generate`, which also give Redis a password). If the hive comes back empty, restore the file."]
+            "[kubernetes] Set the chart values `auth.enabled` and `auth.generate` to true. This gives the sidecars a secret, and Redis a password. Your applications then need that password, from the key `application-password` of the new Secret.",
+            "[elsewhere] Give all sidecars the same secret in `--secret-file`.",
+            "If the hive comes back empty, restore hive.rdb (docs/operate/restore.md). Then start the applications again."]
         see "start/install.md#create-the-secret";
     SyncPending "sync-pending" Notice
         says "--sync-replicas is not yet in force: not all sidecars have confirmed that they use it{}"
@@ -839,8 +885,9 @@ with_cluster_problems! {
     MembersPending "members-pending" Notice
         says "--members is not yet in force: {} has no list"
         means "`--members` lists the pods that may vote, by name. Until every sidecar has that list, votes are counted by IP address, so a replaced pod could vote alongside its successor. This is normal during the rollout that adds the list, and no data is lost."
-        advice ["Wait for the rollout to finish. If none is running, give every sidecar the same `--members`:",
-            "$ {list}"]
+        advice ["If a rollout is running, wait until it has finished:",
+            "$ {list}",
+            "Otherwise, give every sidecar the same `--members`."]
         see "reference/guarantees.md#members";
     MemberUnlisted "member-unlisted" Notice
         says "{} ({}) is not listed in --members: it does not count for the quorum"
@@ -860,7 +907,7 @@ with_cluster_problems! {
         see "operate/upgrade.md";
     RankedByOffset "ranked-by-offset" Notice
         says "a sidecar of an older version takes part, so elections compare the data only by its replication offset"
-        means "An upgrade of redis-hive is in progress, or was not finished. If a network partition creates two masters now, the master that has written more bytes wins, even if replicas have confirmed the writes of the other one."
+        means "An upgrade of redis-hive is in progress, or was not finished. Until it is finished, a network partition can lose writes, even writes that a replica has confirmed."
         advice [FINISH_ROLLOUT]
         see "operate/upgrade.md";
     ServersDiffer "servers-differ" Notice

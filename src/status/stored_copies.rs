@@ -24,7 +24,10 @@ fn conflict_problem(sets: &[DataSetHolders]) -> Option<Problem> {
             Some(keys) => format!("{keys} keys"),
         };
         let (others, members) = (others.join(" "), set.members.join(" and "));
-        format!("`redis-hive start-without {others}` keeps the data of {members} ({keys})")
+        format!(
+            "to keep the data of {members} ({keys}) and overwrite the rest, run \
+             `redis-hive start-without {others}`"
+        )
     });
     let choices: Vec<String> = choices.collect();
     (!sets.is_empty()).then(|| Problem::new(Code::LineageConflict, &[&choices.join("; ")]))
@@ -43,8 +46,9 @@ mod tests {
         assert_eq!(conflict_problem(&[]), None);
         assert_eq!(
             conflict_problem(&[set("n1 n2", Some(400)), set("n3", Some(1))]).unwrap(),
-            "the volumes hold different data sets: `redis-hive start-without n3` keeps the data of n1 \
-             and n2 (400 keys); `redis-hive start-without n1 n2` keeps the data of n3 (1 key)"
+            "the volumes hold different data sets: to keep the data of n1 and n2 (400 keys) and \
+             overwrite the rest, run `redis-hive start-without n3`; to keep the data of n3 (1 key) \
+             and overwrite the rest, run `redis-hive start-without n1 n2`"
         );
         let problem = conflict_problem(&[set("n1", None), set("n2", Some(5))]).unwrap();
         assert!(problem.to_string().contains("n1 (still loading)"), "{problem}");

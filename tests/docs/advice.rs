@@ -12,8 +12,9 @@ const CHANGING_COMMANDS: [&str; 7] =
 /// Problems whose advice quotes a setting only to warn against changing it.
 const WARNINGS: [Code; 2] = [Code::NoLease, Code::NoQuorum];
 
-/// Problems whose steps need the scheduler or Helm, which these tests do not have.
-const NEED_KUBERNETES: [Code; 2] = [Code::SameMachine, Code::MembersConflict];
+/// Problems whose steps no test follows in a whole hive. The first two need the scheduler or Helm.
+const NOT_FOLLOWED: [Code; 4] =
+    [Code::SameMachine, Code::MembersConflict, Code::OtherHistory, Code::LoginEnds];
 
 fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     let changes = |line: &str| match line.split_once("$ ") {
@@ -21,7 +22,8 @@ fn asks_for_a_change(entry: &ProblemInfo) -> bool {
         None => line.contains('`'),
     };
     entry.advice.iter().flat_map(|it| it.lines()).any(changes)
-        && ![WARNINGS, NEED_KUBERNETES].concat().contains(&entry.code)
+        && !WARNINGS.contains(&entry.code)
+        && !NOT_FOLLOWED.contains(&entry.code)
 }
 
 /// The parts of `tests/hive` that name the problems whose advice is followed: the first

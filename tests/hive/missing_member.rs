@@ -221,7 +221,7 @@ fn assert_status_names_the_missing_member(has_volumes: bool, role: Role) {
     }
     for host in present {
         wait_for_first_problem(&hive, host, Code::WaitsForMembers);
-        wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("epoch without n{dead}: "));
+        wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("waits for n{dead}: "));
         wait_for_problem(&hive, host, Code::WaitsForMembers, "is new or has restarted");
     }
     follow_advice(&mut hive, present[0], Code::WaitsForMembers, |hive| {

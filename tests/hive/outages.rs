@@ -109,7 +109,7 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     (1..=3).for_each(|host| hive.start_with(host, &[&format!("--member-name=n{host}")], &[]));
     let healthy = record_health(&mut hive);
     let summary = run_cli(&hive, 1, &["status", "--all"]).unwrapped();
-    assert!(summary.contains(" mode durable: ") && summary.contains(" backups off: "), "{summary}");
+    assert!(summary.contains(" mode durable: ") && summary.contains(" backups off "), "{summary}");
     let mut replay = AlertReplay::default();
 
     let master = hive.wait_until_stable().master;

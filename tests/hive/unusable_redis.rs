@@ -227,7 +227,7 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
     set_password("changed-by-hand");
     wait_for_problem(&hive, before.master, Code::RedisRelogin, "");
     let status = run_cli(&hive, before.master, &["status"]).unwrapped();
-    assert!(status.contains("requirepass"), "the cure is not named: {status}");
+    assert!(status.contains("--redis-password-file"), "the cure is not named: {status}");
     // The node tests its Redis every 5 s, and tolerates failures for 10 s.
     wait::within("another Redis is the master", 3 * TIMEOUT, || {
         hive.agreement(&[1, 2, 3]).filter(|now| now.master != before.master)

@@ -55,10 +55,10 @@ fn choose_data_of(hive: &Hive, holder: u8) {
     wait::until(&format!("the data of n{holder} is chosen"), || {
         let status = read_status(hive, 1);
         let conflicts = problems_with(&status, Code::LineageConflict);
-        let parts = conflicts.flat_map(|problem| problem.text.split("`redis-hive "));
-        let (command, _) = parts
-            .filter_map(|part| part.split_once('`'))
-            .find(|(_, effect)| effect.contains(&format!(" n{holder} ")))
+        let choices = conflicts.flat_map(|problem| problem.text.split("; "));
+        let (_, command) = choices
+            .filter_map(|choice| choice.trim_end_matches('`').split_once("`redis-hive "))
+            .find(|(effect, _)| effect.contains(&format!(" n{holder} ")))
             .ok_or_else(|| format!("{:#?}", status.problems))?;
         run_cli(hive, 1, &command.split(' ').collect::<Vec<_>>()).success()
     });

@@ -385,7 +385,7 @@ def upgrade_beside_dead_machine() -> str:
     query_apps("report", dead)
     run(*command, "--no-hooks")
     wait_until("the highest pod says why it stays",
-               lambda: "--quorum 2 needs this node" in kubectl("logs", "redis-hive-2", "--container=hive"))
+               lambda: "--quorum 2 needs this sidecar" in kubectl("logs", "redis-hive-2", "--container=hive"))
     # A pod that does not stay has ended after --drain-timeout, which is 15 s.
     time.sleep(20)
     reports = list(query_apps("report", dead).values())

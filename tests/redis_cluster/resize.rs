@@ -207,7 +207,7 @@ fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy
     cluster.add_shard(3);
     cluster.start_all();
     let status =
-        cluster.wait_for_problem("is set to 4 shards, while this sidecar is set to 3").to_string();
+        cluster.wait_for_problem("is set to 4 shards, but the sidecar that you asked").to_string();
     assert!(!status.contains("you can remove the shard"), "{status}");
     let (code, output) = cluster.run(0, &["cluster", "check-drained", "3"]);
     assert!(code == 1 && output.contains("a node wants 4 shards"), "{output}");

@@ -149,7 +149,7 @@ impl Page {
             self.lines.extend(commands.map(|line| (TextStyle::Plain, line)));
         }
         if let Some(link) = &cause.manual {
-            self.add(TextStyle::Faint, "    Manual: ", link);
+            self.lines.push((TextStyle::Faint, format!("    Manual: {}", sanitize(link))));
         }
         self.end_paragraph();
     }

@@ -32,8 +32,8 @@ const LEADER_MARK_WIDTH: usize = 2;
 
 const NODE_COLUMNS: [Column; 8] = [
     text_column("NODE", 4, 0),
-    text_column("ADDRESS", 7, 1),
-    text_column("MACHINE", 7, 2),
+    text_column("ADDRESS", 7, 2),
+    text_column("MACHINE", 7, 1),
     text_column("ROLE", 9, 0),
     number_column("EPOCH", 5, 0),
     text_column("REDIS", 7, 0),

@@ -242,8 +242,8 @@ pub enum Wait {
     )]
     FilesNotReady(String),
     #[error(
-        "this Redis has discarded its keys for a full sync that failed, and its volume has the best \
-         data of the shard"
+        "this replica has emptied its memory for a full sync that failed, but its volume still has \
+         the newest data of the shard"
     )]
     Flushed,
     #[error("this master accepts no clients until it is connected to most of the other masters")]

@@ -59,9 +59,9 @@ impl StayReason {
             StayReason::LoadsOnlyCopy => {
                 "the Redis here still loads the only copy: this node keeps running".into()
             }
-            StayReason::Quorum(quorum) => format!(
-                "--quorum {quorum} needs this node until another member is back: it keeps running"
-            ),
+            StayReason::Quorum(quorum) => {
+                format!("--quorum {quorum} needs this sidecar until another member is back")
+            }
             StayReason::Copies(replicas) => format!(
                 "--sync-replicas {replicas} needs this copy until another member is in sync: \
                  this node keeps running"

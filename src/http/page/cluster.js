@@ -19,7 +19,7 @@ let status = null;
 let answeredAt = Date.now();
 
 async function poll() {
-  let next = null;
+  let next = /** @type {any} */ (null);
   try {
     const response = await fetch('status', { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
     if (response.ok) next = await response.json();

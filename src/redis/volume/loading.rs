@@ -176,8 +176,8 @@ impl ScriptNotes {
     fn into_replay_cure(self, denied: Option<Option<&str>>) -> Option<String> {
         let cure = |command| {
             format!(
-                "it may not run {command}. Change its line in redis.conf or in the aclfile to \
-                 'user default off ~* &* +@all', or end that line with '~* &* +@all'"
+                "it may not run {command}. End its line in redis.conf or in the aclfile with \
+                 '~* &* +@all'"
             )
         };
         match denied {

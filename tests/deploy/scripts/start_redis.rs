@@ -1047,7 +1047,7 @@ fn a_default_user_that_cannot_replay_is_refused_on_a_new_volume_and_reported_on_
             }
             let other = if in_acl_file { "user hive on >x" } else { "# The users." };
             container.write(file, &format!("{other}\nuser default {rule}\n"));
-            let cure = format!("change line 2 of {} to", container.dir.join(file).display());
+            let cure = format!("end line 2 of {} with", container.dir.join(file).display());
             if is_denied {
                 assert_refused(&container, &cure);
             }

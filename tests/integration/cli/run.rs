@@ -48,7 +48,7 @@ async fn the_only_copy_serves_and_logs_every_second_until_a_second_signal() {
     signal(&node.sidecar, Signal::TERM);
     node.expect_status("the node reports why it stays", |status| {
         let explains =
-            |problem: &String| problem.contains("received SIGTERM and is still running: ");
+            |problem: &String| problem.contains("received SIGTERM and is still running (");
         status.role == ReportedRole::Draining && status.problems.iter().any(explains)
     })
     .await;

@@ -321,6 +321,16 @@ fn the_choice_between_a_disk_and_a_replica_never_deletes_the_pod_of_the_master()
 }
 
 #[test]
+fn the_advice_for_a_shared_machine_does_not_move_the_last_pod_of_a_shard() {
+    let mut reports = Reports::healthy();
+    [0, 2].into_iter().for_each(|pod| reports.pods[pod].report.machine = "shared".into());
+    reports.kill(1);
+    let status = reports.run_until(Code::ClusterSameMachine);
+    let warning = status.diagnosis.last().expect("the warning");
+    assert!(warning.advice.contains("`kubectl delete pod shop-1-0`"), "{warning:?}");
+}
+
+#[test]
 fn no_slots_move_while_a_replica_of_the_target_has_everysec() {
     let mut reports = Reports::healthy();
     reports.want_shards(2);

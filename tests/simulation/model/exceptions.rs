@@ -293,8 +293,8 @@ exceptions! {
     }
     /// The clients of a node that is cut off from the master cannot write.
     CutOffFromMaster {
-        PROBLEMS: "A master that hangs is replaced after `--redis-timeout`, but not while it runs \
-            a script, while failovers are paused, or if only this sidecar is cut off from it",
+        PROBLEMS: "A master that hangs is replaced after `--redis-timeout`. It is not replaced if it \
+            runs a script, if failovers are paused, or if only this sidecar cannot reach it",
     }
     /// The only Redis that is left has the keys of a load that did not finish. `status` asks for its
     /// restart.

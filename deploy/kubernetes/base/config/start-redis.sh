@@ -520,7 +520,7 @@ allow_replay() {
         return 0
         ;;
     esac
-    cure="change $default_at to 'user default off ~* &* +@all', or end it with '~* &* +@all'"
+    cure="end $default_at with '~* &* +@all'"
     [ -s "$aof.manifest" ] || [ -s "$record" ] || { is_cluster && [ -e "$nodes" ]; } ||
         fail "after a restart Redis would skip the transactions and scripts in its AOF, because the user default may not write everything: $cure"
     warn "Redis skips the transactions and scripts in its AOF, because the user default may not write everything: $cure"
