@@ -35,7 +35,7 @@ const PLATFORM_TEXTS: [(&str, [&str; 3]); 10] = [
     ("load", ["{kubectl} top pods --containers", "docker stats --no-stream", "{ssh}top -b -n 1"]),
     ("restart", ["{kubectl} delete pod {pod}", "docker compose restart redis-{number}", "{ssh}sudo systemctl restart redis-server"]),
     ("redis-cli", [
-        "{kubectl} exec -it {pod} -c redis -- sh -c 'REDISCLI_AUTH=$(head -n 1 /etc/redis-hive-secrets/redis-password) redis-cli{tls}{}'",
+        "{kubectl} exec -it {pod} -c redis -- sh -c 'REDISCLI_AUTH=$(head -n 1 /etc/redis-hive-secrets/redis-password) $(command -v redis-cli || echo valkey-cli){tls}{}'",
         "docker compose exec redis-{number} redis-cli --askpass{tls}{}",
         "redis-cli -h {address} --askpass{tls}{}",
     ]),
@@ -49,13 +49,13 @@ const WORDS_ELSEWHERE: [(&str, &str); 3] =
 /// What stands in a command for a name that the sidecar does not know, and how to find that name.
 const UNKNOWN_NAMES: [(&str, &str); 5] = [
     (
-        " CONTEXT",
+        "CONTEXT",
         "The pod runs at another site: use its kubectl context and namespace as CONTEXT and NAMESPACE.",
     ),
     ("POD", "POD stands for the name of the affected pod."),
-    (" NODE", "NODE stands for the Kubernetes node on which the pod ran."),
-    ("-NUMBER", "NUMBER stands for the number of the affected node in the Compose file."),
-    (" HOST", "HOST stands for the host of the affected node."),
+    ("NODE", "NODE stands for the Kubernetes node on which the pod ran."),
+    ("NUMBER", "NUMBER stands for the number of the affected node in the Compose file."),
+    ("HOST", "HOST stands for the host of the affected node."),
 ];
 
 /// The problems that a dead machine causes. Their message names that machine.
@@ -170,8 +170,8 @@ impl Installation {
     }
 
     fn explain_unknown_names(&self, steps: &[Step]) -> Option<Step> {
-        let commands = || steps.iter().flat_map(|step| &step.commands);
-        let used = UNKNOWN_NAMES.iter().filter(|(name, _)| commands().any(|it| it.contains(name)));
+        let words = || steps.iter().flat_map(|it| &it.commands).flat_map(|it| it.split([' ', '-']));
+        let used = UNKNOWN_NAMES.iter().filter(|(name, _)| words().any(|word| word == *name));
         let text = used.map(|(_, text)| *text).collect::<Vec<_>>().join(" ");
         let list = (self.platform != Platform::Systemd).then(|| self.fill("{list}", &self.me));
         (!text.is_empty()).then(|| Step {
