@@ -108,12 +108,13 @@ impl OperatorShell {
     }
 }
 
-/// The code blocks below this heading.
+/// The shell blocks below this heading.
 fn section_commands(heading: &str) -> Vec<String> {
     let text = read_file("docs/operate/rotation.md");
     let rest = text.split_once(heading).expect("the heading is there").1;
     let section_text = rest.split("\n## ").next().expect("a first part");
-    code_blocks(section_text).into_iter().map(|block| block.text).collect()
+    let blocks = code_blocks(section_text).into_iter();
+    blocks.filter(|block| block.info.starts_with("sh ")).map(|block| block.text).collect()
 }
 
 /// Repeats each `change default` for the user `hive`, as an operator must if the sidecar has its
