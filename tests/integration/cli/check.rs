@@ -431,7 +431,7 @@ async fn expiring_and_expired_certificates_are_reported() {
     redis.config_set("tls-cert-file", &files.path("cert.pem").to_string_lossy());
     let report = check_tls(&redis, &files).await;
     report.assert_has("bad", "tls.refused", "its certificate has expired");
-    report.assert_has("bad", "tls.refused", "a renewed certificate");
+    report.assert_has("bad", "tls.refused", "renew it");
 }
 
 #[tokio::test]
