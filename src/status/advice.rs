@@ -150,7 +150,8 @@ impl Installation {
             Platform::Kubernetes => ("[kubernetes] ", "[elsewhere] "),
             _ => ("[elsewhere] ", "[kubernetes] "),
         };
-        let members = problem.members.join(" ");
+        let members: Vec<&str> = problem.members.iter().map(|it| name_or(it, "POD")).collect();
+        let members = if members.is_empty() { "POD".to_owned() } else { members.join(" ") };
         let (mut steps, mut is_hidden) = (Vec::<Step>::new(), false);
         for line in problem.code.entry().advice.iter().flat_map(|it| it.lines()).map(str::trim) {
             let (line, node) =
@@ -158,7 +159,7 @@ impl Installation {
             if let Some(command) = line.strip_prefix("$ ") {
                 if let Some(step) = steps.last_mut().filter(|_| !is_hidden) {
                     let command = self.expand(command, node);
-                    step.commands.push(command.replace("{members}", or(&members, "POD")));
+                    step.commands.push(command.replace("{members}", &members));
                 }
             } else {
                 is_hidden = line.starts_with(hidden);
@@ -208,16 +209,19 @@ impl Installation {
             "kubectl for nodes" if is_at_other_site => "kubectl --context CONTEXT".into(),
             "kubectl" if !self.namespace.is_empty() => format!("kubectl -n {}", self.namespace),
             "kubectl" | "kubectl for nodes" => "kubectl".into(),
-            "pod" if self.platform == Platform::Kubernetes => or(pod, "POD").into(),
+            "pod" if self.platform == Platform::Kubernetes => name_or(pod, "POD").into(),
             // The nodes of `dev` all have the name of their host.
             "pod" if !is_me && *member == self.me.names.member => address(),
-            "pod" => or(member, &address()).into(),
-            "machine" => or(machine, "NODE").into(),
-            "number" => member.strip_prefix("node-").unwrap_or("NUMBER").into(),
+            "pod" => name_or(member, &address()).into(),
+            "machine" => name_or(machine, "NODE").into(),
+            "number" => name_or(member, "").strip_prefix("node-").unwrap_or("NUMBER").into(),
             "ssh" if is_me || node.ip.is_some_and(|ip| ip.is_loopback()) => String::new(),
             "ssh" => format!("ssh {} ", address()),
+            // A Redis that refuses other machines still accepts this address.
+            "address" if is_me => "127.0.0.1".into(),
             "address" => address(),
-            "data" => or(&self.data_dir, "/data").into(),
+            "data" if self.data_dir.is_empty() => "/data".into(),
+            "data" => self.data_dir.clone(),
             "tls" => self.tls_options.clone(),
             _ => {
                 let (wanted, arguments) = placeholder.split_once(':').unwrap_or((placeholder, ""));
@@ -244,8 +248,12 @@ impl Installation {
     }
 }
 
-fn or<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
-    if name.is_empty() { placeholder } else { name }
+/// The name, if it is known and can be pasted into a shell. Names come from other sidecars, which
+/// without a secret can be anybody.
+fn name_or<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    if is_plain { name } else { placeholder }
 }
 
 /// The steps on one line, for the log and for programs.
@@ -323,6 +331,23 @@ mod tests {
             let advice = diagnose(Platform::Kubernetes, problem, &nodes).advice;
             assert!(advice.contains("POD stands for") && advice.contains("NODE stands for"));
             assert!(!advice.contains("redis-0") && !advice.contains("worker-1"), "{advice}");
+        }
+    }
+
+    #[test]
+    fn a_name_from_a_peer_cannot_add_to_a_command() {
+        for name in ["node-1; reboot", "--all", "$(reboot)"] {
+            let mut peer = node(3, name, name);
+            peer.names.machine = name.into();
+            let nodes = [node(1, "redis-0", "redis-0"), peer];
+            for entry in Code::entries() {
+                for platform in [Platform::Kubernetes, Platform::Compose] {
+                    let problem = Problem::with_text(entry.code, "it".into()).with_members([name]);
+                    let Diagnosis { advice, .. } = diagnose(platform, problem, &nodes);
+                    let added = ["; reboot", "(reboot)", "pod --all", "node --all"];
+                    assert!(!added.iter().any(|it| advice.contains(it)), "{advice}");
+                }
+            }
         }
     }
 
