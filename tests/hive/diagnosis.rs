@@ -121,7 +121,8 @@ fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
     wait_for_problem(&hive, 1, Code::StartsSoon, "");
     wait_for_output(&hive, 1, &["start-without", "n3"], 0, &["has started without"]);
     for host in [1, 2] {
-        let parts = ["Writes have been down", "0 of the 1 that", "every write waits for 1 replica"];
+        let parts =
+            ["Writes have been down", "available: 0, needed: 1", "every write waits for 1 replica"];
         wait_for_status(&hive, host, "there is a master", |status| status.master.is_some());
         wait_for_output(&hive, host, &["status", "--all"], 1, &parts);
     }

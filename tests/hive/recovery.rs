@@ -45,6 +45,7 @@ fn the_hive_starts_after_every_redis_has_restarted_beside_its_sidecar() {
     (1..=3).for_each(|host| hive.freeze(host, NodePart::Redis));
     (1..=3).for_each(|host| hive.kill(host, NodePart::Redis));
     [master, early].into_iter().for_each(|host| hive.restart(host, NodePart::Redis));
+    wait::until("the status shows the outage", || read_status(&hive, master).leader.is_none());
     wait::holds_for("the hive waits for the third volume", UNUSABLE_AFTER, || {
         read_status(&hive, master).leader.is_none()
     });

@@ -147,7 +147,7 @@ fn a_disk_from_before_the_latest_start_without_is_kept_and_follows() {
     follow_advice(&mut hive, first, Code::RescuedWrites, |hive| {
         for status in [1, 2, 3].map(|host| read_status(hive, host)) {
             for problem in problems_with(&status, Code::RescuedWrites) {
-                let (_, dir) = problem.text.split_once(", in ").expect("a directory is named");
+                let (_, dir) = problem.text.split_once(" data in ").expect("a directory is named");
                 fs::remove_dir_all(dir).expect("the directory exists");
             }
         }
