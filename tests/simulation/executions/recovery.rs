@@ -88,7 +88,7 @@ fn status_promises_only_what_the_records_prove() {
         w.start_node(replica);
         w.run_for(3 * SEC);
         let first = w.read_status(replica).remove(0).problem;
-        assert!(first.contains("would lose the writes that"), "{first}");
+        assert!(first.contains("would lose all writes that"), "{first}");
     });
 }
 
