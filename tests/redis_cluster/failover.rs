@@ -93,7 +93,7 @@ fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
     cluster.nodes[master].kill(NodePart::Redis);
     cluster.wait_for("the replica waits", |status| {
         let text = status.to_string();
-        text.starts_with("dev: 5462 of 16384 slots take NO writes") && text.contains("best copy")
+        text.starts_with("dev: 5462 of 16384 slots take NO writes") && text.contains("newest data")
     });
     cluster.start(master);
     cluster.wait_until_complete();
