@@ -134,9 +134,11 @@ fn deleting_the_pods_that_status_names_ends_a_rollout_to_another_secret() {
     wait::within("status names the pods", LIMIT, || {
         let (code, output) = cluster.run(1, &["status"]);
         let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
-        let advice = "`kubectl delete pod shard0-0 shard1-0 shard2-0` \
-            see docs/cluster/troubleshooting.md#a-rollout-that-does-not-finish";
-        (code == 1 && words.contains(advice)).then_some(()).ok_or(output)
+        let advice = [
+            " kubectl delete pod shard0-0 shard1-0 shard2-0 ",
+            "Manual: docs/cluster/troubleshooting.md#a-rollout-that-does-not-finish",
+        ];
+        (code == 1 && advice.iter().all(|it| words.contains(it))).then_some(()).ok_or(output)
     });
     cluster.kill(&lowest);
     cluster.start_all();
