@@ -46,8 +46,12 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     }
     wait_for_text(&mut browser, "#summary", "5,461 of 16,384 slots take no writes");
     wait_for_text(&mut browser, "#problem-list", "Redis does not run");
-    wait_for_text(&mut browser, "#problem-list", "kubectl logs shard2-0 -c redis --previous");
-    let help = "fetch(document.querySelector('#problem-list a').href).then((it) => it.text())";
+    // The steps of all problems but the first are folded.
+    browser.wait_until(
+        "document.querySelector('#problem-list').textContent\
+         .includes('kubectl logs shard2-0 -c redis --previous')",
+    );
+    let help = "fetch(document.querySelector('a[href$=redis-gone]').href).then((it) => it.text())";
     let help = browser.eval(help).to_string();
     assert!(help.contains("From docs/reference/cluster.md#"), "{help}");
     wait_for_text(&mut browser, "#shards tr:nth-child(3)", "✕ no");
