@@ -1,6 +1,6 @@
 # redis-hive: one static binary, and nothing else.
 #
-#   docker build -t redis-hive:0.4.0 .
+#   docker build -t redis-hive:0.5.0 .
 #
 # Two builds of one commit with one toolchain make the same binary. With podman's `--timestamp 0` the whole image is
 # the same.
@@ -33,7 +33,7 @@ RUN --mount=type=bind,source=Cargo.toml,target=/src/Cargo.toml \
     deploy/release/compile /redis-hive
 
 FROM ${FINAL_IMAGE}
-ARG VERSION=0.4.0
+ARG VERSION=0.5.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="redis-hive" \
       org.opencontainers.image.description="One small binary beside every Redis: finds its peers, elects a leader, proxies clients to the master" \

@@ -38,7 +38,7 @@ x-redis: &redis
 
 x-hive: &hive
   <<: *locked
-  image: ${HIVE_IMAGE:-redis-hive:0.4.0}
+  image: ${HIVE_IMAGE:-redis-hive:0.5.0}
   user: "65532:65532"
   command: [run]
   environment:

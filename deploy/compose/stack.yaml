@@ -4,7 +4,7 @@
 # would never find each other.
 services:
   redis-hive:
-    image: ${NODE_IMAGE:-redis-hive-node:0.4.0}
+    image: ${NODE_IMAGE:-redis-hive-node:0.5.0}
     user: "999"
     read_only: true
     cap_drop: [ALL]

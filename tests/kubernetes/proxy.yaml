@@ -14,7 +14,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: proxy
-          image: redis-hive:0.4.0
+          image: redis-hive:0.5.0
           args: [proxy, --service=redis-hive-peers.shop, --listen=0.0.0.0:6379]
           readinessProbe:
             tcpSocket: {port: 6379}

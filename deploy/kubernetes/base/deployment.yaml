@@ -115,7 +115,7 @@ spec:
               readOnly: true
       containers:
         - name: hive
-          image: redis-hive:0.4.0
+          image: redis-hive:0.5.0
           imagePullPolicy: IfNotPresent
           args: [run]
           envFrom:

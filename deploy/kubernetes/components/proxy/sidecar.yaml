@@ -11,7 +11,7 @@ spec:
       # A native sidecar (Kubernetes 1.29): it starts before the application and stops after it.
       initContainers:
         - name: redis-hive-proxy
-          image: redis-hive:0.4.0
+          image: redis-hive:0.5.0
           imagePullPolicy: IfNotPresent
           restartPolicy: Always
           args: [proxy]

@@ -28,7 +28,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: hive
-          image: redis-hive:0.4.0
+          image: redis-hive:0.5.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -55,7 +55,7 @@ spec:
           labelSelector: *pods
       containers:
         - name: hive
-          image: redis-hive:0.4.0
+          image: redis-hive:0.5.0
           imagePullPolicy: IfNotPresent
           args: [run]
           envFrom:

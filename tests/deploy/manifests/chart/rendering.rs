@@ -24,7 +24,7 @@ type ValueEffect =
 const VALUE_EFFECTS: &[ValueEffect] = &[
     ("{}", KUBE_VERSION, &[
         (DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\""),
-        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.4.0\""),
+        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.5.0\""),
         (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "1"),
         ("StatefulSet/redis-hive-witness", "", "null"),
         (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", r#"["pod-template-hash"]"#),
