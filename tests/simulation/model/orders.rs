@@ -29,6 +29,8 @@ pub(crate) struct PendingOrder {
     /// Only for `RedisOrder::Rescue`, which saves the data to a file and then detaches the Redis:
     /// whether the save has been started.
     saved: bool,
+    /// Redis has answered, and the reply is on its way.
+    pub(crate) is_answered: bool,
 }
 
 /// A `REPLICAOF` that was sent to a silent old master. It stays in the connection, so that the
@@ -69,8 +71,15 @@ impl World {
             }
         };
         let slot = order_slot(target);
-        sidecar.orders[slot] =
-            Some(PendingOrder { id, run_id, order, order_no, process, saved: false });
+        sidecar.orders[slot] = Some(PendingOrder {
+            id,
+            run_id,
+            order,
+            order_no,
+            process,
+            saved: false,
+            is_answered: false,
+        });
         let delay = self.rng.between(100, max_delay);
         self.schedule_in(delay, SimEvent::Order { host, generation, order_no });
         self.schedule_in(timeout, SimEvent::OrderTimeout { host, generation, order_no });
@@ -162,6 +171,9 @@ impl World {
         order_no: u32,
         outcome: Result<ReplicationInfo, OrderError>,
     ) {
+        if let Some(order) = self.pending_order(host, generation, order_no) {
+            order.is_answered = true;
+        }
         let max_delay = self.hosts[host].order_delay.max(300);
         let delay = self.rng.between(100, max_delay);
         self.schedule_in(

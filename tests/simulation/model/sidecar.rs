@@ -653,6 +653,10 @@ impl World {
         if !sidecar.inbox.is_empty() {
             return self.schedule_in(10 * MS, SimEvent::Poll { host, generation });
         }
+        // Polls and orders share one connection, so a poll does not overtake the reply to an order.
+        if sidecar.orders[order_slot(Target::Local)].as_ref().is_some_and(|it| it.is_answered) {
+            return self.schedule_in(MS, SimEvent::Poll { host, generation });
+        }
         let watched = sidecar.watch.as_ref().map(|watch| watch.master.addr);
         if sidecar.pending_min_replicas.is_some()
             || sidecar.pending_metadata.iter().any(Option::is_some)
