@@ -82,6 +82,7 @@ use crate::roles::role::Role;
 use crate::roles::role_change::RoleChange;
 use crate::roles::split_brain::PeerOffsets;
 use crate::roles::voter::Voter;
+use crate::rules::CountEvent;
 use crate::rules::{
     Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker, Recorder, ReplicationLinks,
     RescueState, SyncReplicas, stored_copy,
@@ -434,7 +435,7 @@ impl Election {
             info.syncing && !self.facts.local.info().is_some_and(|before| before.syncing);
         self.facts.record_info_with_volume(info, now);
         if sync_started {
-            self.facts.record_sync_origin(None);
+            self.facts.record_sync_start();
         }
     }
 
@@ -555,6 +556,9 @@ impl Election {
         let is_configured = self.facts.has_member_list() && self.facts.settings.sync_replicas > 0;
         if is_configured && self.sync.recover_copy_state(&self.facts) {
             self.facts.recover_stream();
+        }
+        if self.facts.local.take_lost_rank() {
+            self.sync.record(CountEvent::MemoryLost);
         }
         self.sync.refresh_enabled(&self.facts);
         if is_configured {

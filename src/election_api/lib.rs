@@ -512,12 +512,10 @@ pub struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// The stored description of the copy that this Redis has now. If both `copy` and `next_copy`
-    /// match, the one with the older term is returned, so that the copy never ranks too high.
+    /// The stored description of the copy that this Redis has now. `copy` goes first, because a replica
+    /// that matches both has not received the data of `next_copy` by a full sync.
     pub fn copy_matching(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
-        let matches_replid = |id: ReplId| id.is_none() || [info.replid, info.replid2].contains(&id);
-        let both = [self.copy, self.next_copy].into_iter().flatten();
-        both.filter(|copy| matches_replid(copy.replid)).min_by_key(|copy| copy.term)
+        self.copy.into_iter().chain(self.next_copy).find(|copy| info.continues(copy.replid))
     }
 }
 

@@ -266,6 +266,16 @@ impl ReplicationInfo {
         own_ids.iter().any(|id| !id.is_none() && (*id == other.replid || *id == other.replid2))
     }
 
+    /// Whether the data of this Redis is of that stream, or continues it. [`HexId::NONE`] stands for the
+    /// stream that a promotion begins, and so cannot be the stream of an attached replica (rule 9.5).
+    pub fn continues(&self, stream: ReplId) -> bool {
+        if stream.is_none() {
+            !self.is_attached()
+        } else {
+            [self.replid, self.replid2].contains(&stream)
+        }
+    }
+
     /// Whether this Redis receives a restore or an import, or was left with a part of one.
     pub fn is_loading_from_sidecar(&self) -> bool {
         self.upstream.is_some_and(|upstream| upstream.ip == RedisAddr::LOADER_IP)
@@ -296,7 +306,7 @@ string_enum! {
 pub struct DataCopy {
     pub info: ReplicationInfo,
     pub state: CopyState,
-    /// `None` while the copy is empty.
+    /// `None` while the copy is empty or unknown.
     pub lineage: Option<LineageId>,
     /// No node knew the lineage, so `lineage` holds the replication id for now.
     pub provisional_lineage: bool,
@@ -321,6 +331,11 @@ impl DataCopy {
 
     pub fn is_complete(&self) -> bool {
         self.state == CopyState::Complete
+    }
+
+    /// Whether Redis has copied data that its node has not approved and no node recognises (rule 2.4).
+    pub fn is_unknown(&self) -> bool {
+        self.is_complete() && self.lineage.is_none()
     }
 
     /// Whether the copy is complete, or will be when it has loaded.
@@ -428,6 +443,14 @@ impl Term {
     pub fn is_restored_from(self, earlier: Term) -> bool {
         self.data_version > earlier.data_version
             && self.data_version >> 8 == earlier.data_version >> 8
+    }
+
+    /// What two reports of one stream show together, because neither number ever falls in a stream.
+    pub fn merge(self, other: Term) -> Term {
+        Term {
+            data_version: self.data_version.max(other.data_version),
+            ..self.with_epoch(other.epoch)
+        }
     }
 
     /// The term of the same data after it was in sync with another copy in this epoch.

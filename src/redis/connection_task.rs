@@ -532,9 +532,7 @@ impl ConnectionTask {
             {
                 return delay;
             }
-            if let RedisOrder::Follow(master) = pending.order
-                && self.prepare_to_follow(master).await.is_err()
-            {
+            if self.prepare_order(pending.order, unanswered.is_some()).await.is_err() {
                 if self.context.stopped {
                     return Duration::ZERO;
                 }
@@ -567,12 +565,21 @@ impl ConnectionTask {
         self.next_poll_delay(polled_at)
     }
 
-    /// Prepares Redis for `REPLICAOF`, which can replace its data. The metadata is stored first,
-    /// with the terms (how recent the data is) of the old and of the new data. Otherwise a
-    /// restarted sidecar would rank the new data by the old term.
-    async fn prepare_to_follow(&mut self, master: RedisAddr) -> Result<(), WaitInterrupted> {
+    /// Prepares Redis for an order that gives it another stream. The metadata is stored first, because a
+    /// restarted sidecar would not know that stream otherwise. A promotion that `overrides` an unanswered
+    /// order cannot wait for a reply, and only continues the data that Redis has.
+    async fn prepare_order(
+        &mut self,
+        order: RedisOrder,
+        overrides: bool,
+    ) -> Result<(), WaitInterrupted> {
+        let master = match order {
+            RedisOrder::Follow(master) => Some(master),
+            RedisOrder::Promote { .. } if !overrides => None,
+            _ => return Ok(()),
+        };
         self.metadata.store_pending(&mut self.context).await?;
-        self.pending_settings.set_tls_replication(&mut self.context, Some(master)).await
+        self.pending_settings.set_tls_replication(&mut self.context, master).await
     }
 
     fn would_sync_fail(&self, master: RedisAddr) -> bool {

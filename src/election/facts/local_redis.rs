@@ -9,11 +9,12 @@ use core::mem;
 use core::time::Duration;
 
 use crate::facts::Facts;
+use crate::facts::streams::{KnownStreams, Stream};
 use crate::timers::{FIRST_DATA_DELAY, LOAD_STALL_TIMEOUT, METADATA_STORE_TIMEOUT};
 use crate::{
-    CopyState, DataCopy, DataSetState, LineageId, Master, Position, RedisAddr, RedisOrder,
-    RedisRole, ReplId, ReplicationFault, ReplicationInfo, RunId, StoredCopy, StoredMetadata,
-    StoredRank, Target, Term, Time, WriteLevel, copy_state,
+    CopyState, DataCopy, DataSetState, LineageId, Master, Position, RedisAddr, RedisRole, ReplId,
+    ReplicationFault, ReplicationInfo, RunId, StoredCopy, StoredMetadata, StoredRank, Target, Term,
+    Time, WriteLevel, copy_state,
 };
 
 /// Limits the number of Redis processes whose metadata is cached. A hive has a few dozen at most.
@@ -33,8 +34,9 @@ pub(crate) struct LocalRedis {
     responsive_since: Time,
     silent_since: Option<Time>,
     gone: bool,
-    lineage: Option<LineageId>,
-    provisional_lineage: bool,
+    streams: KnownStreams,
+    /// The replication id that stands in for the lineage of adopted data, until a node knows the real one.
+    provisional_lineage: Option<LineageId>,
     /// When the link to the current master came up.
     link_up_since: Option<Time>,
     /// The first offset that the master reported after the link came up. The replica is in sync
@@ -43,12 +45,9 @@ pub(crate) struct LocalRedis {
     /// The offset after a full sync, until the master sends more data. Redis reports the link as up
     /// for as much as a second before that.
     loaded_offset: Option<u64>,
-    /// The master's copy when the last full sync began (rule 2.2).
-    sync_origin: Option<SyncOrigin>,
-    /// What `sync_origin` becomes when Redis replicates from this address. Until then, a full sync
-    /// from its earlier master may still end.
-    next_origin: Option<(RedisAddr, SyncOrigin)>,
-    term: Option<Term>,
+    /// The master's copy when the last full sync began. It only decides whether an election waits for
+    /// the load, and says nothing about the copy afterwards (rule 2.2).
+    sync_source: Option<DataCopy>,
     /// Set while Redis has only loaded its copy from the volume (rule 9.3).
     stored: Option<StoredRank>,
     admission: Admission,
@@ -70,17 +69,7 @@ pub(crate) struct LocalRedis {
     /// When the previous `INFO` arrived, if it showed the same offset and master as the latest one.
     offset_unchanged_since: Option<Time>,
     is_hive_master: bool,
-    replaceable_by: Option<RunId>,
     deposed: bool,
-}
-
-/// What the master had at the start of a full sync. While the replica loads that data, its copy is
-/// ranked by these values.
-#[derive(Clone, Copy, Debug)]
-struct SyncOrigin {
-    lineage: LineageId,
-    offset: u64,
-    term: Option<Term>,
 }
 
 /// The metadata that was read from Redis servers, and the metadata that was last sent to them.
@@ -129,13 +118,16 @@ impl Facts {
             self.local.record_master_offset(offset, at);
         }
         if let Some(master) = self.master().filter(|it| self.local.is_replica_of(it.addr)) {
-            if self.is_linked_to(&master) {
-                self.local.replaceable_by = Some(master.run_id);
-            }
-            // The sidecar restarted during the full sync, and forgot what the master had when it
-            // began. The master's current copy is the best estimate.
-            if self.local.is_loading_unknown_origin() {
-                self.record_sync_origin(None);
+            let has_stream = self
+                .local
+                .complete_copy()
+                .is_some_and(|it| it.info.replid == master.replid && !it.is_unknown());
+            let is_approved = self.local.approved_stream() == Some(master.replid);
+            // Redis has this stream already, or the sidecar has restarted since it approved it.
+            if has_stream && !is_approved {
+                self.approve_stream(&master, self.local.term());
+            } else if self.local.sync_source.is_none() {
+                self.record_sync_start();
             }
         }
         if self.all_copies().any(|copy| copy.has_data()) {
@@ -146,7 +138,8 @@ impl Facts {
     /// Whether the link of the local Redis is up, and carries the stream of this master. Redis may report
     /// the link to an earlier process at that address as up for a minute.
     pub(crate) fn is_linked_to(&self, master: &Master) -> bool {
-        let streams = [Some(master.replid), self.watched_info_of(master).map(|info| info.replid)];
+        let watched = self.watched_info_of(master).filter(|info| info.role == RedisRole::Master);
+        let streams = [Some(master.replid), watched.map(|info| info.replid)];
         self.local.info().is_some_and(|info| info.link_up && streams.contains(&Some(info.replid)))
     }
 
@@ -166,17 +159,50 @@ impl Facts {
         self.elapsed(self.copy_seen_at)
     }
 
-    /// Remembers the master's lineage, offset and term at the start of a full sync. The local copy
-    /// is ranked by them while it loads (rule 2.2). `ordered` is the address that Redis is told to
-    /// replicate from; otherwise the sync is from the master.
-    pub(crate) fn record_sync_origin(&mut self, ordered: Option<RedisAddr>) {
-        if let Some(master) = self.role.last_master() {
-            let offset = self.reported_master_offset().map_or(0, |(offset, _)| offset);
-            let term = self.term_of(master.run_id);
-            let origin = SyncOrigin { lineage: master.lineage, offset, term };
-            self.local.next_origin = Some((ordered.unwrap_or(master.addr), origin));
-            self.local.adopt_origin(self.local.info().and_then(|info| info.upstream));
+    /// Notes that the local Redis may copy this master, and the term that a full sync from it brings.
+    pub(crate) fn approve_stream(&mut self, master: &Master, term: Option<Term>) {
+        let Master { replid, lineage, .. } = *master;
+        self.local.streams.expect(Some(Stream { replid, lineage: Some(lineage), term }));
+        self.local.sync_source = self.copy_of_master(master);
+    }
+
+    /// Notes that the promotion of an empty or a stored copy is about to begin a stream (rule 9.5).
+    pub(crate) fn expect_new_stream(&mut self) {
+        let first = Stream { term: Some(Term::default()), ..Stream::default() };
+        self.local.streams.expect(Some(self.volume.promotion().map_or(first, Stream::from)));
+    }
+
+    /// Remembers what the approved master has at the start of a full sync (rule 2.2).
+    pub(crate) fn record_sync_start(&mut self) {
+        let approved =
+            self.role.last_master().filter(|it| Some(it.replid) == self.local.approved_stream());
+        let source = approved.and_then(|master| self.copy_of_master(&master));
+        self.local.sync_source = source.or(self.local.sync_source);
+    }
+
+    /// Records an `INFO` of the local Redis. `stored` describes a copy that it has only loaded from its volume.
+    pub(super) fn record_local_copy(
+        &mut self,
+        info: ReplicationInfo,
+        stored: Option<(Position, StoredRank)>,
+        now: Time,
+    ) {
+        if self.has_read_metadata(info.run_id) {
+            // A Redis that was taken for gone has what this sidecar has sent since it read the metadata.
+            let sent = self.metadata.sent[0].filter(|(run_id, _)| *run_id == info.run_id);
+            let read = self.metadata.get(info.run_id).flatten();
+            self.local.streams.recover(sent.map(|(_, metadata)| metadata).or(read));
         }
+        match stored {
+            Some((Position { replid, lineage, term, .. }, rank)) => {
+                self.local.stored = Some(rank);
+                self.local.record_loaded(replid, lineage, term);
+            }
+            None => self.local.end_stored_copy(),
+        }
+        let is_abandoned = self.is_still_abandoned(&info);
+        self.local.record_info(if is_abandoned { without_data(info) } else { info }, now);
+        self.local.abandoned_keys = is_abandoned.then_some(info.keys);
     }
 
     // --- The metadata that is stored in Redis ---
@@ -185,11 +211,14 @@ impl Facts {
     pub(crate) fn record_metadata(
         &mut self,
         run_id: RunId,
-        metadata: Option<StoredMetadata>,
+        mut metadata: Option<StoredMetadata>,
         is_local: bool,
     ) {
         if ablated!(self, no_terms | forget_terms) {
             return;
+        }
+        if let Some(it) = metadata.as_mut().filter(|_| ablated!(self, forget_lineages)) {
+            it.copy.iter_mut().chain(&mut it.next_copy).for_each(|copy| copy.lineage = None);
         }
         if is_local {
             let known = self.has_read_metadata(run_id);
@@ -217,11 +246,8 @@ impl Facts {
 
     /// The stored copy that the local Redis continues now, if any.
     pub(crate) fn continued_copy(&self) -> Option<StoredCopy> {
-        let info = self.local.info()?;
-        // The copy that the metadata describes as the next one may have arrived since.
-        let StoredMetadata { copy, next_copy, .. } = self.local_metadata()?;
-        let mut copies = copy.into_iter().chain(next_copy.filter(|next| !next.replid.is_none()));
-        copies.find(|copy| [info.replid, info.replid2].contains(&copy.replid))
+        let copy = self.local_metadata()?.copy_matching(&self.local.info()?);
+        copy.filter(|copy| !copy.replid.is_none())
     }
 
     /// Whether the metadata of this run of the local Redis has been read.
@@ -229,12 +255,12 @@ impl Facts {
         self.metadata.local.is_some_and(|(run, _)| run == run_id)
     }
 
-    /// With `--sync-replicas`: takes the term and the stream of a complete copy from its metadata.
+    /// With `--sync-replicas`: takes the elected stream of a complete copy from its metadata. Adopted data
+    /// has no confirmed write, so it gets the lowest term.
     pub(crate) fn recover_stream(&mut self) {
         if self.local.info().is_some_and(|info| copy_state(&info) == CopyState::Complete) {
-            let copy = self.continued_copy();
-            self.local.raise_term(Some(copy.map_or(Term::default(), |copy| copy.term)));
-            self.local.elected_stream = copy.map(|copy| copy.replid);
+            self.local.raise_term(Some(Term::default()));
+            self.local.elected_stream = self.continued_copy().map(|copy| copy.replid);
         }
     }
 
@@ -261,19 +287,6 @@ impl Facts {
     /// The stored description of the copy in the Redis that reported `info`.
     pub(crate) fn stored_copy(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
         self.metadata.get(info.run_id)??.copy_matching(info)
-    }
-
-    /// The description of the master's copy, which is about to replace the local one. It is `Some`
-    /// from when the local Redis is ordered to replicate that master until it is in sync.
-    pub(crate) fn incoming_copy(&self) -> Option<StoredCopy> {
-        let leadership = self.leadership()?;
-        let ordered = matches!(self.orders.pending(), Some(RedisOrder::Follow(_)));
-        let is_following = ordered || self.local.is_replica_of(leadership.master.addr);
-        let is_incoming =
-            is_following && self.local.term.is_none_or(|term| term.epoch != leadership.epoch);
-        let Master { run_id, replid, lineage, .. } = leadership.master;
-        let term = self.term_of(run_id).filter(|_| is_incoming)?;
-        Some(StoredCopy { replid, term, lineage: Some(lineage) })
     }
 
     pub(crate) fn is_local_load_stalled(&self) -> bool {
@@ -327,7 +340,7 @@ impl Facts {
 
     /// Whether Redis, which has just reported `info`, still has abandoned data. Once it no longer
     /// replicates from its sidecar, that data looks like a copy, so the metadata has to remember it.
-    pub(super) fn is_still_abandoned(&self, info: &ReplicationInfo) -> bool {
+    fn is_still_abandoned(&self, info: &ReplicationInfo) -> bool {
         let stored = self.metadata.get(info.run_id).flatten();
         let was_abandoned = match self.local.info() {
             Some(_) => self.local.is_abandoned(),
@@ -361,13 +374,11 @@ impl LocalRedis {
     /// Records an `INFO` reply, and updates everything that follows from the difference to the
     /// previous one.
     pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
-        let before = self.info.map(|(info, _)| info);
-        if before.is_none_or(|before| before.run_id != info.run_id) {
-            *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
+        if self.run_id().is_some_and(|known| known != info.run_id) {
+            *self = LocalRedis::default();
         }
+        let before = self.info();
         self.fault = None;
-        // Until the link is up, a copy that has become complete stems from the earlier master.
-        self.adopt_origin(info.upstream.filter(|_| info.link_up));
         self.deposed &= info.role == RedisRole::Master;
         let is_unchanged = |previous: &ReplicationInfo| {
             previous.upstream == info.upstream && previous.offset == info.offset
@@ -395,28 +406,16 @@ impl LocalRedis {
         if before.is_none_or(|before| load(&before) != load(&info)) {
             self.load_progress_at = now;
         }
-        // A full sync replaces the copy, so the lineage and term of the old copy no longer apply.
-        let replid_changed = before.is_some_and(|before| !before.shares_replid(&info));
-        self.reset_term_for_new_copy(before, &info, replid_changed);
-        let attached = same_link || info.is_detached();
-        if info.role == RedisRole::Master || !attached || replid_changed {
+        let is_complete = copy_state(&info) == CopyState::Complete;
+        let is_new_copy = is_complete && self.streams.identify(before, &info);
+        if is_new_copy {
+            (self.elected_stream, self.fork_offset, self.provisional_lineage) = (None, None, None);
+        }
+        if is_complete && !self.streams.is_unknown() {
+            self.provisional_lineage.get_or_insert(info.replid);
+        }
+        if info.role == RedisRole::Master || !(same_link || info.is_detached()) || is_new_copy {
             self.term_target = None;
-        }
-        if copy_state(&info) != CopyState::Complete || replid_changed {
-            (self.lineage, self.provisional_lineage) = (None, false);
-        }
-        let loaded = before.is_some_and(|before| before.loading) && !info.loading;
-        if loaded && copy_state(&info) == CopyState::Complete {
-            self.lineage = self.sync_origin.map(|origin| origin.lineage);
-        }
-        self.adopt_origin(info.upstream);
-        // An import or a restore may end before Redis has flushed for it. That copy was reported as
-        // empty meanwhile, so it gets the lowest term of the hive's lineage (rule 2.11).
-        let was_loading =
-            |it: ReplicationInfo| it.is_loading_from_sidecar() && it.replid == info.replid;
-        if before.is_some_and(was_loading) && info.is_attached() {
-            self.term = Some(Term::default());
-            self.lineage = self.sync_origin.map(|origin| origin.lineage);
         }
         self.previous_read_at = self.read_at();
         self.info = Some((info, now));
@@ -425,12 +424,6 @@ impl LocalRedis {
         }
         (self.responsive, self.silent_since, self.gone) = (true, None, false);
         self.adopt_term_if_caught_up();
-    }
-
-    /// Records an `INFO` reply of a Redis that has abandoned data, or that no longer has.
-    pub(super) fn record_info_of(&mut self, info: ReplicationInfo, is_abandoned: bool, now: Time) {
-        self.record_info(if is_abandoned { without_data(info) } else { info }, now);
-        self.abandoned_keys = is_abandoned.then_some(info.keys);
     }
 
     /// Lets the data in Redis count as empty until a full sync has replaced it. No election may serve a
@@ -447,10 +440,10 @@ impl LocalRedis {
 
     /// Forgets the position of a stored copy, because Redis has been promoted or has loaded other
     /// data. The next `INFO` then shows a new copy.
-    pub(crate) fn end_stored_copy(&mut self) {
+    fn end_stored_copy(&mut self) {
         self.admission = Admission::Ranks;
         if let (Some(_), Some((info, _))) = (self.stored.take(), &mut self.info) {
-            (info.has_backlog, self.lineage) = (false, None);
+            info.has_backlog = false;
         }
     }
 
@@ -471,7 +464,7 @@ impl LocalRedis {
 
     /// Sets the term of the copy, unless it already has a later one.
     pub(crate) fn raise_term(&mut self, term: Option<Term>) {
-        self.term = self.term.max(term);
+        self.streams.set_term(self.term().max(term));
     }
 
     /// Notes that the master had this offset in this term at the time `at`, so that the local copy
@@ -494,35 +487,7 @@ impl LocalRedis {
             && in_sync
             && info.offset >= offset
         {
-            self.term = self.term.max(Some(term));
-        }
-    }
-
-    /// Sets the term when a copy becomes complete. A replica gets the term that its master had when
-    /// the full sync began, and a promoted empty Redis gets 0. In the first `INFO` after the
-    /// sidecar's start, the term is unknown.
-    fn reset_term_for_new_copy(
-        &mut self,
-        before: Option<ReplicationInfo>,
-        info: &ReplicationInfo,
-        replid_changed: bool,
-    ) {
-        let previous_state = before.map(|before| copy_state(&before));
-        let replica = info.role == RedisRole::Replica;
-        let is_new_copy =
-            previous_state != Some(CopyState::Complete) || (replid_changed && replica);
-        if is_new_copy {
-            (self.elected_stream, self.fork_offset) = (None, None);
-        }
-        if is_new_copy && copy_state(info) == CopyState::Complete {
-            self.term = match previous_state {
-                None => None,
-                // A successor may be promoted before its node has seen the load end.
-                Some(state) if replica || state == CopyState::Loading => {
-                    self.sync_origin.and_then(|origin| origin.term)
-                }
-                Some(_) => Some(Term::default()),
-            };
+            self.raise_term(Some(term));
         }
     }
 
@@ -540,26 +505,6 @@ impl LocalRedis {
     /// The Redis process has ended, and its data is gone.
     pub(crate) fn record_gone(&mut self) {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
-    }
-
-    fn adopt_origin(&mut self, upstream: Option<RedisAddr>) {
-        if let Some((_, origin)) = self.next_origin.take_if(|(from, _)| Some(*from) == upstream) {
-            self.sync_origin = Some(origin);
-        }
-    }
-
-    /// Adds the master's term to the record of what the master had when the full sync began. The
-    /// term may become known only after that.
-    pub(crate) fn fill_origin_term(&mut self, term: Option<Term>) {
-        if let Some(origin) = &mut self.sync_origin {
-            origin.term = origin.term.or(term);
-        }
-    }
-
-    /// Whether Redis loads a copy, and this node does not know what the master had when the sync
-    /// began.
-    fn is_loading_unknown_origin(&self) -> bool {
-        self.sync_origin.is_none() && self.info.is_some_and(|(info, _)| info.loading)
     }
 
     /// Notes an offset that the master reported at the time `at`. The first one after the link came
@@ -596,21 +541,7 @@ impl LocalRedis {
 
     /// Sets a lineage that is known for certain (rule 2.4).
     pub(crate) fn set_lineage(&mut self, lineage: LineageId) {
-        (self.lineage, self.provisional_lineage) = (Some(lineage), false);
-    }
-
-    /// Whether the copy is complete, but its lineage is unknown or provisional.
-    pub(crate) fn is_lineage_uncertain(&self) -> bool {
-        self.info.is_some_and(|(info, _)| copy_state(&info) == CopyState::Complete)
-            && (self.lineage.is_none() || self.provisional_lineage)
-    }
-
-    /// Uses the replication id as a provisional lineage, until a node knows the real one (rule
-    /// 2.4).
-    pub(crate) fn assume_lineage(&mut self) {
-        if let (None, Some((info, _))) = (self.lineage, &self.info) {
-            (self.lineage, self.provisional_lineage) = (Some(info.replid), true);
-        }
+        self.streams.set_lineage(lineage);
     }
 
     /// The copy as it is ranked and reported to other nodes. A stored copy that must not rank looks
@@ -630,16 +561,17 @@ impl LocalRedis {
     pub(crate) fn actual_copy(&self) -> Option<DataCopy> {
         let (info, _) = self.info?;
         let state = copy_state(&info);
-        let (lineage, offset, term) = match (state, self.sync_origin) {
-            _ if self.stored.is_some() => (self.lineage, info.offset, self.term),
+        let known = self.streams.lineage();
+        let (lineage, offset, term) = match (state, self.sync_source) {
+            _ if self.stored.is_some() => (known, info.offset, self.term()),
             (CopyState::Empty, _) => (None, info.offset, None),
-            (CopyState::Loading, Some(origin)) => {
-                (Some(origin.lineage), origin.offset, origin.term)
-            }
-            (CopyState::Loading, None) => (self.lineage, 0, None),
-            (CopyState::Complete, _) => {
-                (self.lineage, self.fork_offset.unwrap_or(info.offset), self.term)
-            }
+            (CopyState::Loading, Some(source)) => (source.lineage, source.offset, source.term),
+            (CopyState::Loading, None) => (None, 0, None),
+            (CopyState::Complete, _) => (
+                known.or(self.provisional_lineage),
+                self.fork_offset.unwrap_or(info.offset),
+                self.term(),
+            ),
         };
         let reached =
             self.sync_target_offset.is_some_and(|target_offset| info.offset >= target_offset);
@@ -650,7 +582,8 @@ impl LocalRedis {
                     info.link_up && reached && self.loaded_offset.is_none() && !self.cannot_confirm
                 }
             };
-        let (provisional_lineage, stored) = (self.provisional_lineage, self.stored);
+        let (provisional_lineage, stored) =
+            (state == CopyState::Complete && lineage != known, self.stored);
         Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term, stored })
     }
 
@@ -693,12 +626,15 @@ impl LocalRedis {
         })
     }
 
-    /// The description of a complete copy with a term, for the metadata.
+    /// The description of the copy, for the metadata. It stays during a full sync, which may bring the same
+    /// stream again, but not when Redis loads data from its sidecar.
     pub(crate) fn copy_to_store(&self) -> Option<StoredCopy> {
-        let info = self.info().filter(|info| copy_state(info) == CopyState::Complete)?;
-        let replid = self.elected_stream.unwrap_or(info.replid);
-        let lineage = self.lineage.filter(|_| !self.provisional_lineage);
-        Some(StoredCopy { replid, term: self.term?, lineage })
+        let is_void = self.is_abandoned() || self.info()?.is_loading_from_sidecar();
+        self.streams.copy_to_store(self.elected_stream).filter(|_| !is_void)
+    }
+
+    pub(crate) fn next_copy_to_store(&self) -> Option<StoredCopy> {
+        self.streams.next_copy_to_store(self.copy_to_store())
     }
 
     // --- What the upper layers decide about the copy ---
@@ -706,6 +642,7 @@ impl LocalRedis {
     /// Notes that this Redis is the master of this node's own leadership.
     pub(crate) fn become_master(&mut self, lineage: LineageId) {
         self.set_lineage(lineage);
+        self.streams.expect(None);
         (self.deposed, self.is_hive_master) = (false, true);
     }
 
@@ -714,25 +651,27 @@ impl LocalRedis {
         self.deposed = true;
     }
 
-    /// Notes that the data of this master may replace the copy.
-    pub(crate) fn allow_replacement(&mut self, master: Option<RunId>) {
-        self.replaceable_by = master;
+    /// Notes what Redis has loaded from its volume, or for a restore or an import.
+    pub(crate) fn record_loaded(&mut self, replid: ReplId, lineage: LineageId, term: Term) {
+        self.streams.record_loaded(StoredCopy { replid, term, lineage: Some(lineage) }.into());
+        (self.elected_stream, self.fork_offset) = (None, None);
     }
 
-    /// Gives the copy a term that may be lower than its last one, because it is other data now.
-    pub(crate) fn replace_term(&mut self, term: Option<Term>) {
-        self.term = term;
+    /// Only the simulated first release does this.
+    pub(super) fn forget_term(&mut self) {
+        self.streams.set_term(None);
     }
 
-    /// Notes that Redis holds only what it has loaded from a volume with this record.
-    pub(crate) fn record_stored_copy(&mut self, position: Position, rank: StoredRank) {
-        (self.stored, self.term) = (Some(rank), Some(position.term));
-        self.set_lineage(position.lineage);
+    /// Whether the copy may lack what this node has confirmed, because other data has replaced it since the
+    /// last call.
+    pub(crate) fn take_lost_rank(&mut self) -> bool {
+        self.streams.take_lost_rank()
     }
 
     /// Sets whether the stored copy ranks, and with which term (rule 9.10).
     pub(crate) fn admit(&mut self, admission: Admission, term: Term) {
-        (self.admission, self.term) = (admission, Some(term));
+        self.admission = admission;
+        self.streams.set_term(Some(term));
     }
 
     pub(super) fn record_flushed(&mut self, has_flushed: bool) {
@@ -781,7 +720,7 @@ impl LocalRedis {
 
     /// The term of the copy, if known (rule 2.6).
     pub(crate) fn term(&self) -> Option<Term> {
-        self.term
+        self.streams.term()
     }
 
     /// Whether that stored copy ranks (rule 9.10).
@@ -800,10 +739,9 @@ impl LocalRedis {
         self.is_hive_master
     }
 
-    /// The master whose data may replace this copy, because the two were compared or Redis already
-    /// replicates from it.
-    pub(crate) fn replaceable_by(&self) -> Option<RunId> {
-        self.replaceable_by
+    /// The stream that may replace this copy, because the two were compared or the copy is of that stream.
+    pub(crate) fn approved_stream(&self) -> Option<ReplId> {
+        self.streams.approved()
     }
 
     /// This Redis still has the role `master`, but another copy has won. It must be detached, and
@@ -926,7 +864,7 @@ mod tests {
         local.raise_term(Some(Term::from_number(3)));
         local.deposed = true;
         local.record_info(ReplicationInfo { run_id: HexId([7; 20]), ..INFO }, Time(2));
-        assert_eq!((local.term, local.deposed), (None, false));
+        assert_eq!((local.term(), local.deposed), (None, false));
         local.record_gone();
         assert!(local.gone && local.copy().is_none() && !local.responsive);
     }

@@ -12,6 +12,7 @@ pub(crate) mod peers;
 pub(crate) mod reachability;
 pub(crate) mod remote_redis;
 pub(crate) mod step_downs;
+pub(crate) mod streams;
 pub(crate) mod terms;
 #[cfg(test)]
 pub(crate) mod test_facts;

@@ -1,7 +1,7 @@
 //! The role of this node as the rules see it. `roles/role.rs` decides when it changes.
 
 use crate::facts::Facts;
-use crate::{Epoch, Leadership, Master, NodeRole, RunId, Term, Time, WallTime};
+use crate::{Epoch, Leadership, Master, NodeRole, ReplId, Term, Time, WallTime};
 
 /// The current role, and what outlives a change of the role.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Facts {
     /// Notes the new role of this node.
     pub(crate) fn record_role(&mut self, kind: NodeRole, leadership: Option<Leadership>) {
         let own = leadership.filter(|_| kind == NodeRole::Leader);
-        let master_term = own.and_then(|own| self.term_of(own.master.run_id));
+        let master_term = own.and_then(|own| self.term_of(&own.master));
         let (now, role) = (self.clock.awake(), &mut self.role);
         role.has_just_started = role.kind == NodeRole::Starting;
         (role.kind, role.since, role.master_term) = (kind, now, master_term);
@@ -143,15 +143,16 @@ impl OwnRole {
         self.epoch.1
     }
 
-    /// The term that this node has tracked for this Redis process, if it leads with it.
-    pub(crate) fn tracked_term(&self, run_id: RunId) -> Option<Term> {
-        self.own_leadership().filter(|own| own.master.run_id == run_id).and(self.master_term)
+    /// The term that this node has tracked for this stream, if it leads with its master.
+    pub(crate) fn tracked_term(&self, replid: ReplId) -> Option<Term> {
+        self.own_leadership().filter(|own| own.master.replid == replid).and(self.master_term)
     }
 
-    /// Notes that a replica is in sync with this leader's master.
-    pub(crate) fn advance_master_term(&mut self) {
+    /// Notes that a replica is in sync with this leader's master, which has had this term so far. An unknown
+    /// term stays unknown, because it may have any data version.
+    pub(crate) fn advance_master_term(&mut self, term: Option<Term>) {
         if let Some(own) = self.own_leadership() {
-            self.master_term = Some(self.master_term.unwrap_or_default().with_epoch(own.epoch));
+            self.master_term = term.map(|term| term.with_epoch(own.epoch));
         }
     }
 

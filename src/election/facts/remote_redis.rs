@@ -108,8 +108,7 @@ impl Facts {
         let of_run = observed.chain(self.copies()).filter(|copy| copy.info.run_id == master.run_id);
         let newest = of_run.max_by_key(|copy| (copy.info.role == RedisRole::Master, copy.offset));
         let copy = newest?;
-        // If no node reports the master's term, use the term that is stored in its Redis.
-        let term = self.term_of(master.run_id).or(copy.term);
+        let term = self.term_of(master).or(copy.term);
         Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
     }
 
@@ -321,7 +320,6 @@ impl Facts {
 
     /// The copy of a master of which only `INFO` was read, without a report from its node.
     pub(crate) fn copy_from_info(&self, info: ReplicationInfo, lineage: Option<HexId>) -> DataCopy {
-        let metadata = self.stored_copy(&info).map(|copy| copy.term);
         DataCopy {
             info,
             state: copy_state(&info),
@@ -329,7 +327,7 @@ impl Facts {
             provisional_lineage: false,
             offset: info.offset,
             in_sync: true,
-            term: self.term_of(info.run_id).max(metadata),
+            term: self.term_of_stream(info.run_id, info.replid, Some(&info)),
             stored: None,
         }
     }

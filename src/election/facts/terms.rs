@@ -1,10 +1,9 @@
 //! The [`Term`] and the lineage of a copy (ELECTION 2.4). `rules/ranking.rs` compares them.
 
 use crate::facts::Facts;
-use crate::frame::Heartbeat;
 use crate::{
-    CopyState, DataCopy, HexId, Leadership, LineageId, Marker, Master, NodeRole, RedisAddr, ReplId,
-    ReplicationInfo, RunId, Term, Time, copy_state,
+    CopyState, DataCopy, Epoch, HexId, Leadership, LineageId, Marker, Master, NodeRole, RedisRole,
+    RedisState, ReplId, ReplicationInfo, RunId, Term, Time,
 };
 
 impl Facts {
@@ -18,22 +17,10 @@ impl Facts {
             self.role.record_epoch(leadership.epoch, now);
         }
         if ablated!(self, no_terms) {
-            return self.local.replace_term(None);
+            return self.local.forget_term();
         }
-        if let Some(info) = self.local.info()
-            && self.local.term().is_none()
-            && copy_state(&info) == CopyState::Complete
-        {
-            let stored = self.stored_copy(&info).map(|copy| copy.term);
-            // If the metadata describes other data, Redis has copied whatever ran at the address of
-            // its master while no sidecar watched. That may have been a stranger (rule 2.10).
-            let is_replaced = self.local_metadata().is_some_and(|it| it.copy.is_some());
-            let unknown = || is_replaced.then(Term::default).or(self.term_before_restore(&info));
-            self.local.raise_term(stored.or_else(unknown));
-        }
+        self.adopt_term_of_stream();
         let Some(leadership) = self.leadership() else { return };
-        let master_term = self.term_of(leadership.master.run_id);
-        self.local.fill_origin_term(master_term);
         let since = self.role.epoch_since();
         if self.has_in_sync_replica(&leadership) || confirmed_alone && self.has_local_master() {
             let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
@@ -41,12 +28,12 @@ impl Facts {
                 let term = self.local.term().unwrap_or_default();
                 self.local.raise_term(Some(term.with_epoch(leadership.epoch)));
             }
-            self.role.advance_master_term();
+            self.role.advance_master_term(self.master_term());
         }
         // The Redis at that address may have become the master again, with other data.
         if self.local.is_replica_of(leadership.master.addr)
             && self.local.info().is_some_and(|info| info.replid == leadership.master.replid)
-            && let Some(term) = self.term_as_master(leadership.master.run_id)
+            && let Some(term) = self.term_as_master(&leadership.master)
             && term.epoch == leadership.epoch
             && let Some((offset, at)) = self.reported_master_offset()
             && at > since
@@ -55,46 +42,86 @@ impl Facts {
         }
     }
 
-    /// The term of an earlier copy in this Redis, or else the lowest, if the present copy shares no
-    /// stream with the copies of the newest restore. Without a term, the copy would rank like the
-    /// restored data, whose offsets began anew, and win by its offset (rule 2.11).
-    fn term_before_restore(&self, info: &ReplicationInfo) -> Option<Term> {
-        let stored = self.metadata.get(info.run_id)?.and_then(|metadata| metadata.copy);
-        let earlier = stored.map(|copy| copy.term).unwrap_or_default();
-        let version = |copy: &DataCopy| copy.term.map(|term| term.data_version);
-        let newest = self.copies().filter_map(|copy| version(&copy)).max()?;
-        let mut restored = self.copies().filter(|copy| version(copy) == Some(newest));
-        // A loading Redis still reports the replication id of the data that it replaces.
-        let has_missed_it =
-            restored.all(|it| it.state == CopyState::Loading || !it.info.shares_replid(info));
-        (newest > earlier.data_version && has_missed_it).then_some(earlier)
+    /// Gives the running copy what other copies show of its stream. A master has all of its stream, and so
+    /// the newest term in it. A replica only shares the data version.
+    fn adopt_term_of_stream(&mut self) {
+        let own = self.local.complete_copy().filter(|it| it.is_running() && !it.is_unknown());
+        let Some(DataCopy { info, .. }) = own else { return };
+        let newest = self.term_of_stream(info.run_id, info.replid, None);
+        if info.role == RedisRole::Master {
+            self.local.raise_term(newest);
+        }
+        let term = self.local.term().or_else(|| self.has_missed_restore(&info).then(Term::default));
+        let version = newest.map(|it| Term { epoch: Epoch(0), ..it });
+        self.local.raise_term(term.map(|term| term.merge(version.unwrap_or_default())));
     }
 
-    /// The term of the copy in this Redis process, if known. In this order: from a current
-    /// heartbeat, from this node's record as its leader, or from the last heartbeat of a silent
-    /// peer.
-    pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
-        if self.local.run_id() == Some(run_id) {
-            return self.local.term();
-        }
-        let mut heard = self.heartbeats();
-        let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
-        let last_reported = || {
-            let heartbeats = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
-            heartbeats.filter_map(|heartbeat| reported_term(heartbeat, run_id)).max()
+    /// Whether adopted data shares no stream with the copies of the newest restore. Without a term, it would
+    /// rank like the restored data, whose offsets began anew, and win by its offset (rule 2.11).
+    fn has_missed_restore(&self, info: &ReplicationInfo) -> bool {
+        let version = |copy: &DataCopy| copy.term.map(|term| term.data_version);
+        let newest = self.copies().filter_map(|copy| version(&copy)).max();
+        let mut restored = self.copies().filter(|copy| version(copy) == newest);
+        // A loading Redis still reports the replication id of the data that it replaces.
+        newest > Some(0)
+            && restored.all(|it| it.state == CopyState::Loading || !it.info.shares_replid(info))
+    }
+
+    /// The term of this master's copy, if known.
+    pub(crate) fn term_of(&self, master: &Master) -> Option<Term> {
+        let probed = self.probed_state(master.addr).and_then(RedisState::info);
+        let mut read = self.watched_info_of(master).into_iter().chain(probed);
+        let info = read.find(|it| it.run_id == master.run_id && it.replid == master.replid);
+        self.term_of_stream(master.run_id, master.replid, info.as_ref())
+    }
+
+    /// The newest term that any copy or leader has reported for the stream of this Redis. Its `info` adds the
+    /// metadata in that Redis, and what it had before its promotion. A report of other data in the same
+    /// process says nothing.
+    pub(super) fn term_of_stream(
+        &self,
+        run_id: RunId,
+        replid: ReplId,
+        info: Option<&ReplicationInfo>,
+    ) -> Option<Term> {
+        let is_in_stream = |it: &DataCopy| {
+            let is_continued =
+                it.info.run_id == run_id && info.is_some_and(|info| info.replid2 == it.info.replid);
+            (it.info.replid == replid || is_continued)
+                && it.is_complete()
+                && it.is_running()
+                && !it.is_unknown()
         };
-        reported.or(self.role.tracked_term(run_id)).or_else(last_reported)
+        let heartbeats = || self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
+        let own = self.local.copy();
+        let copies = heartbeats()
+            .filter_map(|it| it.copy.as_ref())
+            .chain(&own)
+            .filter(|it| is_in_stream(it));
+        let leaders = heartbeats().filter(|it| {
+            it.role == NodeRole::Leader
+                && it.followed_master().is_some_and(|it| it.replid == replid)
+        });
+        let stored = info
+            .and_then(|info| self.stored_copy(info))
+            .filter(|_| self.local.run_id() != Some(run_id));
+        let terms = copies.map(|it| it.term).chain(leaders.map(|it| it.master_term));
+        terms
+            .chain([self.role.tracked_term(replid), stored.map(|it| it.term)])
+            .flatten()
+            .reduce(Term::merge)
     }
 
     /// The term of a master's Redis. `None` once its node reports it as a replica: it may have loaded
-    /// other data since, and then its term no longer describes the stream that it sent as a master.
-    fn term_as_master(&self, run_id: RunId) -> Option<Term> {
-        let is_demoted = |it: DataCopy| it.info.run_id == run_id && it.info.upstream.is_some();
-        self.term_of(run_id).filter(|_| !self.copies().any(is_demoted))
+    /// other data since, and then its offset no longer belongs to the stream that it sent as a master.
+    fn term_as_master(&self, master: &Master) -> Option<Term> {
+        let is_demoted =
+            |it: DataCopy| it.info.run_id == master.run_id && it.info.upstream.is_some();
+        self.term_of(master).filter(|_| !self.copies().any(is_demoted))
     }
 
     pub(crate) fn master_term(&self) -> Option<Term> {
-        self.term_of(self.role.own_leadership()?.master.run_id)
+        self.term_of(&self.role.own_leadership()?.master)
     }
 
     /// Whether a replica is in sync under this leader.
@@ -108,84 +135,63 @@ impl Facts {
         copies.any(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
     }
 
-    /// Finds the lineage of the local copy (rule 2.4): from the master that it replicates, a
-    /// related copy or the stored metadata. If none of them knows it, the replication id serves as
-    /// a provisional lineage.
+    /// Takes the lineage of the local copy from the master that it replicates. A copy without a certain
+    /// lineage also takes it from any master or copy with which it shares a stream (rule 2.4).
     pub(crate) fn refresh_lineage(&mut self) {
-        let Some(info) = self.local.info() else { return };
-        if let Some(leadership) = self.leadership()
-            && self.local.is_replica_of(leadership.master.addr)
-            && self.is_linked_to(&leadership.master)
-            && copy_state(&info) == CopyState::Complete
-        {
-            return self.local.set_lineage(leadership.master.lineage);
+        // Once the data has a lineage, nothing shows any more that the record is not its own.
+        let own = self.local.complete_copy().filter(|_| !self.has_obsolete_record());
+        let Some(own) = own else { return };
+        let linked =
+            self.master().filter(|it| self.local.is_replica_of(it.addr) && self.is_linked_to(it));
+        let is_uncertain = own.provisional_lineage || own.is_unknown();
+        let related = || is_uncertain.then(|| self.related_lineage(&own.info)).flatten();
+        if let Some(lineage) = linked.map(|master| master.lineage).or_else(related) {
+            self.local.set_lineage(lineage);
         }
-        if !self.local.is_lineage_uncertain() {
-            return;
-        }
-        let is_related = |master: &Master| {
-            master.run_id == info.run_id || [info.replid, info.replid2].contains(&master.replid)
-        };
-        let lineages = self.heartbeats().filter_map(|(_, _, heartbeat)| {
-            let copy =
-                heartbeat.copy.filter(|it| !it.provisional_lineage && it.info.shares_replid(&info));
-            let master = heartbeat.followed_master().filter(is_related);
-            master.map(|master| master.lineage).or(copy.and_then(|copy| copy.lineage))
+    }
+
+    /// The certain lineage of an announced master or a copy that shares a stream with this Redis.
+    fn related_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
+        let followed = self.heartbeats().filter_map(|(_, _, it)| it.followed_master());
+        let master = self.role.last_master().into_iter().chain(followed).find(|it| {
+            info.continues(it.replid)
+                || (it.run_id == info.run_id && info.role == RedisRole::Master)
         });
-        let last = self.role.last_master().filter(is_related);
-        let heard = last.map(|master| master.lineage).or(lineages.min());
-        match heard.or_else(|| self.stored_lineage(&info)) {
-            Some(lineage) => self.local.set_lineage(lineage),
-            None => self.local.assume_lineage(),
-        }
+        let certain = self.related_copies(info).filter(|it| !it.provisional_lineage);
+        master.map(|it| it.lineage).or(certain.filter_map(|it| it.lineage).min())
+    }
+
+    /// The complete copies that share a stream with this Redis. Unknown data may be a stranger's, so it
+    /// proves nothing.
+    fn related_copies(&self, info: &ReplicationInfo) -> impl Iterator<Item = DataCopy> {
+        self.all_copies()
+            .filter(|it| it.is_complete() && !it.is_unknown() && it.info.shares_replid(info))
     }
 
     /// The lineage of a probed Redis (rule 2.4). It comes from a node with a related copy, or from
     /// the metadata stored in that Redis. If neither knows it, the replication id serves as the
     /// lineage.
     pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
-        if let Some(master) = self.role.last_master().filter(|it| it.run_id == info.run_id) {
-            return master.lineage;
-        }
-        let related = self.all_copies().filter(|copy| copy.info.shares_replid(info));
-        let related = related.min_by_key(|copy| copy.provisional_lineage);
-        let certain =
-            related.filter(|copy| !copy.provisional_lineage).and_then(|copy| copy.lineage);
-        certain
-            .or_else(|| self.stored_lineage(info))
-            .or_else(|| related?.lineage)
+        self.related_lineage(info)
+            .or_else(|| self.stored_copy(info)?.lineage)
+            .or_else(|| self.related_copies(info).next()?.lineage)
             .unwrap_or(info.replid)
     }
 
-    /// The lineage that the metadata in this Redis names for its copy.
-    fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
-        let metadata = self.metadata.get(info.run_id)??;
-        // While no sidecar ran, the replica's replication id may have changed more often than Redis
-        // remembers, always within one lineage. So the stored lineage is used even if no id
-        // matches, but only until a master may have replaced the copy.
-        let is_untouched = match self.local.run_id() == Some(info.run_id) {
-            true => self.local.replaceable_by().is_none(),
-            false => self.role.last_leadership().is_none(),
-        };
-        let fallback = || metadata.next_copy.or(metadata.copy).filter(|_| is_untouched);
-        let copy = metadata.copy_matching(info).or_else(fallback)?;
-        copy.lineage.filter(|_| !ablated!(self, forget_lineages))
-    }
-
-    /// Whether a probed Redis belongs to this hive: it was known as a master, a heard node reports
-    /// it as its own, or it shares a replication id with a known copy. Its address proves nothing,
-    /// because pod addresses are reused (rules 2.10, 7).
-    pub(crate) fn belongs_to_hive(&self, addr: RedisAddr, info: &ReplicationInfo) -> bool {
-        addr == self.settings.redis
-            || self.known_masters().any(|(master, _)| master.run_id == info.run_id)
-            || self.local.info().is_some_and(|own| own.shares_replid(info))
-            || self.copies().any(|it| it.info.run_id == info.run_id || it.info.shares_replid(info))
+    /// Whether a probed Redis belongs to this hive: it was known as a master, a node reports it as its
+    /// own, or it shares a replication id with a copy. Its address proves nothing, because pod addresses are
+    /// reused, and neither does unknown data (rules 2.10, 7).
+    pub(crate) fn belongs_to_hive(&self, info: &ReplicationInfo) -> bool {
+        let mut copies =
+            self.copies().chain(self.local.actual_copy()).filter(|it| !it.is_unknown());
+        self.known_masters().any(|(master, _)| master.run_id == info.run_id)
+            || copies.any(|it| it.info.run_id == info.run_id || it.info.shares_replid(info))
     }
 
     /// Notes what a marker of the master proves. `replid` is the stream in which it has arrived.
     pub(crate) fn learn_from_marker(&mut self, marker: &Marker, replid: ReplId) {
         let Some(Leadership { epoch, master, .. }) = self.leadership() else { return };
-        let term = self.term_as_master(master.run_id);
+        let term = self.term_as_master(&master);
         // A marker of this epoch shows sooner than the offsets in heartbeats that a replica is in
         // sync (rule 2.4). A replica must not have a newer term than its master.
         let is_in_sync = (marker.epoch, self.epochs.highest(), replid)
@@ -221,15 +227,6 @@ impl Facts {
         let newest = known.chain([self.last_write]).max_by_key(|write| write.epoch);
         self.last_write = newest.unwrap_or_default();
     }
-}
-
-/// The term that this heartbeat reports for a Redis process: the sender's own, or the master of a
-/// sender that leads.
-fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
-    let own = heartbeat.copy.filter(|copy| copy.info.run_id == run_id);
-    let leading = heartbeat.following.filter(|_| heartbeat.role == NodeRole::Leader);
-    let as_leader = leading.filter(|following| following.leadership.master.run_id == run_id);
-    own.and_then(|copy| copy.term).or(as_leader.and(heartbeat.master_term))
 }
 
 /// Whether this is a complete copy that replicates from the master of this leader.

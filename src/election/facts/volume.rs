@@ -74,19 +74,18 @@ impl Facts {
             info.role == RedisRole::Replica && !info.has_backlog && !loads_other_data;
         self.volume.recorded &= !info.syncing && !info.loading;
         self.volume.promotion.take_if(|_| info.is_attached());
-        let record = self.volume.stored_record();
-        let stored = record.map(|it| (it.position, it.was_master));
+        let stored = self.volume.stored_record().map(|record| {
+            let rank = StoredRank { epoch: record.position.epoch, was_master: record.was_master };
+            (
+                record.position,
+                if ablated!(self, volume_no_ties) { StoredRank::default() } else { rank },
+            )
+        });
         if let Some((position, _)) = stored {
             info = at_position(info, position);
-        } else {
-            self.local.end_stored_copy();
         }
-        self.local.record_info_of(info, self.is_still_abandoned(&info), now);
-        if let Some((position, was_master)) = stored {
-            let rank = StoredRank { epoch: position.epoch, was_master };
-            let rank = if ablated!(self, volume_no_ties) { StoredRank::default() } else { rank };
-            self.local.record_stored_copy(position, rank);
-        } else if let Some(promotion) = self.volume.promotion
+        self.record_local_copy(info, stored, now);
+        if let Some(promotion) = self.volume.promotion
             && info.role == RedisRole::Master
         {
             self.local.raise_term(Some(promotion.term));
@@ -100,6 +99,11 @@ impl Facts {
         let has_writes = self.volume.record().is_some_and(|it| it.writes > WriteLevel::Unwritten);
         let is_empty = self.local.actual_copy().is_some_and(|copy| !copy.has_data());
         self.local.record_flushed(has_writes && is_empty);
+    }
+
+    /// Whether the record describes files that Redis has replaced by unknown data (rule 9.3).
+    pub(crate) fn has_obsolete_record(&self) -> bool {
+        self.volume.record().is_some() && self.local.actual_copy().is_some_and(|it| it.is_unknown())
     }
 
     /// The copy in the files of the volume: the running one, which Redis appends to them, or else the

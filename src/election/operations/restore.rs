@@ -333,8 +333,7 @@ impl Election {
                 .after_restore(self.facts.epochs.highest()),
         };
         if info.is_detached() {
-            self.facts.local.set_lineage(lineage);
-            self.facts.local.replace_term(Some(term));
+            self.facts.local.record_loaded(info.replid, lineage, term);
             if !is_bootstrap {
                 // The restore replaces all acknowledged writes on purpose, so this copy counts for
                 // `--sync-replicas` although it lacks them (rule 8.3).

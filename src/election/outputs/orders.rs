@@ -29,7 +29,7 @@ impl Election {
             }
             let promoted = facts.volume.promotion().filter(|_| info.is_detached());
             let sync = self.sync.state_to_store(facts, self.shutdown.is_leaving(), is_unadopted);
-            let next_copy = facts.incoming_copy().or(promoted);
+            let next_copy = promoted.or(facts.local.next_copy_to_store());
             // If this sidecar ends during a load, the data is abandoned whatever happens to Redis then.
             let is_loading = info.is_loading_from_sidecar() && copy.is_none();
             let is_abandoned = facts.local.is_abandoned() || is_loading;
@@ -101,13 +101,16 @@ impl Election {
         let local = &self.facts.local;
         let is_unapproved = |it: &Master| {
             local.is_replica_of(it.addr)
-                && local.replaceable_by().is_some_and(|run| run != it.run_id)
+                && local.approved_stream().is_some_and(|stream| stream != it.replid)
         };
         if let Some(master) = self.facts.master().filter(is_unapproved)
             && local.info().is_some_and(|info| info.loading || info.syncing)
             && let Some(rescue) = self.rescue.required_rescue(&self.facts, Some(&master))
         {
             return self.send_volume_order(rescue);
+        }
+        if self.facts.has_obsolete_record() {
+            return self.send_volume_order(VolumeOrder::Void);
         }
         let may_exit = self.shutdown.may_exit();
         if let Some(record) =
@@ -162,17 +165,30 @@ impl Election {
             return false;
         };
         let id = self.facts.orders.record_sent(order, self.facts.now());
-        if let RedisOrder::Follow(from) = order {
-            self.facts.record_sync_origin(Some(from));
-            self.facts.step_downs.prefer(None);
-            self.facts.volume.plan_promotion(None);
-            self.facts.local.allow_replacement(self.facts.master().map(|master| master.run_id));
-            // `REPLICAOF` can replace the data, so store the metadata first. Otherwise a restarted
-            // sidecar would rank the new data by the old term.
+        match order {
+            RedisOrder::Follow(from) => self.prepare_to_follow(from),
+            RedisOrder::Promote { was_empty: true } => self.facts.expect_new_stream(),
+            _ => {}
+        }
+        // These orders change the stream, so a sidecar that restarts has to find the next one in Redis.
+        if matches!(order, RedisOrder::Follow(_) | RedisOrder::Promote { .. }) {
             self.store_metadata();
         }
         self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
         true
+    }
+
+    fn prepare_to_follow(&mut self, from: RedisAddr) {
+        let master = self.pause.master_to_follow(&self.facts, &self.sync);
+        if let Some(master) = master.filter(|master| master.addr == from) {
+            // The master may rank with the term of a copy that it contains, such as the local one.
+            let copy =
+                self.facts.copy_of_master(&master).filter(|it| it.info.replid == master.replid);
+            let term = copy.and_then(|copy| ranking::order(&self.facts).known_term(&copy));
+            self.facts.approve_stream(&master, term.or(self.facts.term_of(&master)));
+        }
+        self.facts.step_downs.prefer(None);
+        self.facts.volume.plan_promotion(None);
     }
 
     /// Sends an order to the master of this leader, and returns its id.

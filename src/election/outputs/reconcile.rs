@@ -42,11 +42,13 @@ struct ReplicaState {
 enum Link {
     /// From the master of the hive.
     Master,
-    /// From the master's address, at which another Redis may have run when the link was set.
+    /// From the master's address, where another stream was approved than the master has now.
     MasterAddress,
     Detached,
-    /// From another server, or from none because it has the role `master`.
+    /// From another server.
     Other,
+    /// From its own sidecar, or from no server because it has the role `master`.
+    None,
 }
 
 /// The master of the hive, compared with the local copy.
@@ -79,14 +81,12 @@ fn decide(state: ReplicaState) -> (Decision, &'static str) {
     match state {
         ReplicaState { deposed: true, .. } => (detach, "another copy has won"),
         ReplicaState { upstream_lost: true, .. } => (Detach, "its master is gone or silent"),
-        ReplicaState { link: Link::MasterAddress, complete: true, .. } => {
+        ReplicaState { link: Link::MasterAddress, .. } => {
             (Detach, "another Redis may run at the address of its master")
         }
-        ReplicaState {
-            link: Link::Master | Link::MasterAddress,
-            fault: Some(FailingFullSyncs),
-            ..
-        } => (Detach, "its full sync would fail"),
+        ReplicaState { link: Link::Master, fault: Some(FailingFullSyncs), .. } => {
+            (Detach, "its full sync would fail")
+        }
         ReplicaState { link: Link::Detached, fault: Some(FailingFullSyncs), .. } => {
             (LeaveAlone, "its full sync would fail")
         }
@@ -104,14 +104,16 @@ fn decide(state: ReplicaState) -> (Decision, &'static str) {
             paused: false,
             ..
         } => (Detach, "its link does not continue the stream of its master"),
-        ReplicaState { link: Link::Master | Link::MasterAddress, .. } => {
-            (LeaveAlone, "it replicates")
-        }
+        ReplicaState { link: Link::Master, .. } => (LeaveAlone, "it replicates"),
         ReplicaState { master: MasterRank::Unusable, .. } => (LeaveAlone, "no master answers"),
         ReplicaState { paused: true, .. } => (LeaveAlone, "failovers are paused"),
+        // A full sync from the earlier master could still end, and its stream is no longer expected then.
+        ReplicaState { complete: false, link: Link::Other, .. } => {
+            (Detach, "it copies another master")
+        }
         ReplicaState { complete: false, .. } => (Follow, "it has no copy"),
         // A copy that can still grow could overtake the master's after the comparison.
-        ReplicaState { link: Link::Other, .. } => (detach, "its copy is to be ranked"),
+        ReplicaState { link: Link::Other | Link::None, .. } => (detach, "its copy is to be ranked"),
         ReplicaState { master: MasterRank::Unread, .. } => {
             (LeaveAlone, "the master is not read yet")
         }
@@ -189,11 +191,12 @@ impl Election {
         let link = match master {
             Some(master) if facts.local.is_replica_of(master.addr) => {
                 let ranked = facts.is_linked_to(&master)
-                    || facts.local.replaceable_by() == Some(master.run_id);
+                    || facts.local.approved_stream() == Some(master.replid);
                 if ranked { Link::Master } else { Link::MasterAddress }
             }
             _ if info.is_detached() => Link::Detached,
-            _ => Link::Other,
+            _ if info.is_attached() => Link::Other,
+            _ => Link::None,
         };
         // The probe that found a surviving master has read its run id.
         let master =
@@ -359,7 +362,7 @@ fn is_blocked_by_pause(
     let resyncs_partially = copy_state(info) == CopyState::Complete
         && !facts.local.is_stored()
         && (info.replid == master.replid || facts.watched_info_of(master).is_some_and(continues));
-    let master_changed = facts.local.replaceable_by().is_some_and(|run| run != master.run_id);
+    let master_changed = facts.local.approved_stream().is_some_and(|it| it != master.replid);
     pause.is_on() && !(resyncs_partially && (info.is_detached() || master_changed))
 }
 
@@ -399,7 +402,7 @@ fn is_upstream_silent_or_foreign(facts: &Facts) -> bool {
     let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
     let since = facts.role.candidate_after_leader_since().unwrap_or(facts.clock.woke_at());
     match facts.probed_since(upstream, since) {
-        Some(RedisState::Up(info)) => !facts.belongs_to_hive(upstream, &info),
+        Some(RedisState::Up(info)) => !facts.belongs_to_hive(&info),
         Some(RedisState::Busy) | None => false,
         // A master that hangs for a moment gets `--peer-timeout` to recover.
         Some(RedisState::Silent | RedisState::Gone | RedisState::Unusable) => {
@@ -418,7 +421,7 @@ mod tests {
         use MasterRank::{BelowCopy, NotBelowCopy, Unread, Unusable};
         use ReplicationFault::{FailingFullSyncs, SkippedWrite};
         let mut all = Vec::new();
-        for link in [Link::Master, Link::MasterAddress, Link::Detached, Link::Other] {
+        for link in [Link::Master, Link::MasterAddress, Link::Detached, Link::Other, Link::None] {
             for master in [Unusable, Unread, BelowCopy, NotBelowCopy] {
                 all.extend((0..32).map(|bits| {
                     let [complete, deposed, upstream_lost, needs_rescue, paused] =
@@ -498,7 +501,7 @@ mod tests {
                     ..state
                 },
             });
-            assert!(matches!(end.link, Link::Master | Link::MasterAddress), "{start:?}");
+            assert_eq!(end.link, Link::Master, "{start:?}");
         }
     }
 }

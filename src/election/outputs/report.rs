@@ -139,7 +139,7 @@ impl Election {
         let reported = reported.map(|copy| copy.info);
         let watched = self.facts.watch.info().map(|(info, _)| info);
         let known = [self.facts.local.info(), watched, reported].into_iter().flatten();
-        let data_version = self.facts.term_of(last.master.run_id).unwrap_or_default().data_version;
+        let data_version = self.facts.term_of(&last.master).unwrap_or_default().data_version;
         for info in
             known.filter(|info| info.run_id == last.master.run_id && info.role == RedisRole::Master)
         {

@@ -655,8 +655,6 @@ impl Election {
         if copy.stored.is_none() {
             self.facts.local.raise_term(ranking::order(&self.facts).known_term(&copy));
         }
-        // A sidecar that restarts during the promotion has to find the new term in Redis.
-        self.store_metadata();
         // Like an empty Redis, one with a stored copy has no backlog yet.
         let was_empty = was_empty || copy.stored.is_some();
         self.send_local_order(RedisOrder::Promote { was_empty });
@@ -740,15 +738,13 @@ impl Election {
     }
 }
 
-/// The local Redis as a master. An empty Redis starts a lineage.
+/// The local Redis as a master. An empty Redis starts a lineage. Unknown data starts a tentative one,
+/// which loses against the data of the hive if that returns.
 fn promoted_master(facts: &Facts, info: &ReplicationInfo, was_empty: bool) -> Master {
     let ReplicationInfo { run_id, replid, .. } = *info;
-    let lineage = match was_empty {
-        true => {
-            LineageId::new_lineage(replid, bootstrap::has_silent_address(facts), facts.clock.wall())
-        }
-        false => facts.local.copy().and_then(|copy| copy.lineage).unwrap_or(replid),
-    };
+    let known = facts.local.copy().filter(|_| !was_empty).and_then(|copy| copy.lineage);
+    let is_tentative = !was_empty || bootstrap::has_silent_address(facts);
+    let lineage = known.unwrap_or(LineageId::new_lineage(replid, is_tentative, facts.clock.wall()));
     Master { addr: facts.settings.redis, run_id, replid, lineage }
 }
 

@@ -190,7 +190,8 @@ fn latest_leadership(facts: &Facts, leadership: &Leadership) -> Leadership {
 fn follow_obstacle(facts: &Facts, leadership: &Leadership) -> Option<FollowObstacle> {
     let own = facts.local.complete_copy()?;
     let Master { addr, run_id, .. } = leadership.master;
-    let compared = own.info.link_up || facts.local.replaceable_by() == Some(run_id);
+    let compared =
+        own.info.link_up || facts.local.approved_stream() == Some(leadership.master.replid);
     if facts.local.is_replica_of(addr) && compared {
         return None;
     }

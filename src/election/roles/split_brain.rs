@@ -133,7 +133,7 @@ impl Election {
             offset: copy.offset,
             election_timestamp,
             term,
-            replid2: (compat::ranking_version(&self.facts) == RankingVersion::Current)
+            replid2: (compat::ranking_version(&self.facts) > RankingVersion::ByTerm)
                 .then_some(copy.info.replid2),
         };
         let summaries = &mut self.role.leader_mut()?.rivals.summaries;

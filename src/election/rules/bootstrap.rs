@@ -142,7 +142,7 @@ fn require_no_redis_data(facts: &Facts) -> Result<(), WaitReason> {
         if let Some(RedisState::Up(info)) = facts.probed_state(addr)
             && copy_state(&info) != CopyState::Empty
             && !is_abandoned(&info)
-            && (listed.contains(&addr) || facts.belongs_to_hive(addr, &info))
+            && (listed.contains(&addr) || facts.belongs_to_hive(&info))
         {
             return Err(WaitKind::Node
                 .with_text(format!("the local Redis is empty, and the Redis at {addr} has data")));

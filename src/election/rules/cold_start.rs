@@ -97,7 +97,9 @@ pub(crate) fn time_to_start(
 
 /// A copy whose Redis hangs does not count here, because it takes no part in an election.
 fn has_running_copy(facts: &Facts, takes_part: impl Fn(NodeId) -> bool) -> bool {
-    present_members(facts, takes_part).iter().any(|(_, copy)| copy.is_running())
+    present_members(facts, takes_part)
+        .iter()
+        .any(|(_, copy)| copy.is_running() && !copy.is_unknown())
 }
 
 fn is_member_loading(facts: &Facts) -> bool {

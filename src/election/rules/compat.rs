@@ -21,7 +21,9 @@ pub(crate) enum RankingVersion {
     /// Before protocol 1.9: knows no superseded or stored copies, no tentative lineages, and two
     /// leaders are of one lineage only if their lineage ids are equal.
     ByTerm = 2,
-    Current = 3,
+    /// Before version 0.5.0: ranks unknown data like a lineage of its own.
+    WithStoredCopies = 3,
+    Current = 4,
 }
 
 impl RankingVersion {
@@ -31,6 +33,7 @@ impl RankingVersion {
         match (has_terms, number) {
             (false, _) => RankingVersion::ByOffset,
             (true, ..=2) => RankingVersion::ByTerm,
+            (true, 3) => RankingVersion::WithStoredCopies,
             (true, _) => RankingVersion::Current,
         }
     }

@@ -120,8 +120,11 @@ impl CopyRanking {
             rank.tentative = Reverse(is_tentative(copies, &members));
             rank.weight = self.lineage_weight(copies, &members);
         }
-        // The released versions do not know these criteria.
-        if self.version < RankingVersion::Current {
+        if copy.is_unknown() && self.version == RankingVersion::Current {
+            rank.class = CopyClass::Unknown;
+        }
+        // The first two releases do not know these criteria.
+        if self.version < RankingVersion::WithStoredCopies {
             (rank.superseded, rank.tentative) = (Reverse(false), Reverse(false));
             (rank.running, rank.stored) = (true, None);
         }
@@ -133,7 +136,7 @@ impl CopyRanking {
     fn lineage_weight(&self, copies: &[DataCopy], members: &[&DataCopy]) -> LineageWeight {
         let weigh = match self.version {
             RankingVersion::ByOffset => compat::legacy_weight,
-            RankingVersion::ByTerm | RankingVersion::Current => data_weight,
+            _ => data_weight,
         };
         let weights = members.iter().map(|copy| {
             let weight = weigh(copy.info.keys, copy.info.dataset_bytes);
@@ -216,6 +219,8 @@ enum CopyClass {
     /// Redis loads a file from its own disk. Afterwards it counts as empty, unless no node has a
     /// copy (rule 2.13).
     LoadingFromDisk,
+    /// Redis has copied data that may be a stranger's, but may also be the last data of the hive (rule 2.4).
+    Unknown,
     Known,
     /// Redis loads a full sync of unknown content. It may be the best copy, so elections wait for
     /// it.

@@ -107,7 +107,7 @@ impl RescueState {
         // The files of a master have more than its record says.
         let was_master = own.stored.is_some_and(|stored| stored.was_master);
         let recorded = facts.volume.record().map(|record| record.writes);
-        recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten)
+        (own.is_unknown() || recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten))
             && (was_master || !(is_contained || was_contained))
     }
 
@@ -116,7 +116,7 @@ impl RescueState {
     /// member discards its copy.
     fn must_keep(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
         let is_other_lineage = master.is_none_or(|master| {
-            own.lineage.is_some_and(|lineage| lineage != master.lineage)
+            (own.is_unknown() || own.lineage.is_some_and(|lineage| lineage != master.lineage))
                 && !own.provisional_lineage
                 && !self.related_runs.contains_key(&master.run_id)
         });

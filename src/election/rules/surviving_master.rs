@@ -84,7 +84,7 @@ fn as_surviving_master(
     best_copy: Option<DataCopy>,
 ) -> Option<SurvivingMaster> {
     let complete = copy_state(info) == CopyState::Complete;
-    if info.role != RedisRole::Master || !complete || !facts.belongs_to_hive(addr, info) {
+    if info.role != RedisRole::Master || !complete || !facts.belongs_to_hive(info) {
         return None;
     }
     // With `--sync-replicas`, a Redis that a person has promoted may lack confirmed writes,
@@ -98,11 +98,11 @@ fn as_surviving_master(
     }
     let lineage = facts.lineage_of(info);
     let copy = facts.copy_from_info(*info, Some(lineage));
-    // A Redis that only copies of the lowest term vouch for may be a stranger that they have copied.
-    let related = facts.copies().filter(|it| it.info.shares_replid(info));
-    let is_lowest = related.map(|it| it.term == Some(Default::default())).min() == Some(true);
+    // Older nodes give unknown data a lineage and the lowest term, and may have copied a stranger.
     let is_known = facts.known_masters().any(|(master, _)| master.run_id == info.run_id);
-    if copy.term.is_none() && is_lowest && !is_known {
+    let is_described = facts.stored_copy(info).is_some()
+        || facts.all_copies().any(|it| it.info.run_id == info.run_id);
+    if copy.term == Some(Default::default()) && !is_described && !is_known {
         return None;
     }
     if best_copy.is_some_and(|best| ranking::order(facts).compare(&best, &copy).is_gt()) {
