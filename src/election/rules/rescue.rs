@@ -4,8 +4,9 @@
 //! That does not depend on the election having chosen the right master, or on what Redis has in
 //! memory.
 //!
-//! Most rescues are routine: later ones displace them, and the node follows even if one fails. A
-//! copy that may have confirmed writes which the hive lacks is *kept* until a person deletes it.
+//! Most rescues are routine, and later ones displace them. A copy that is known to have writes which the
+//! hive lacks is *kept* until a person deletes it. If a rescue fails, the node waits unless the master has
+//! every confirmed write of the files.
 
 use alloc::collections::BTreeMap;
 
@@ -61,7 +62,11 @@ impl RescueState {
         let attempt = self.attempt.filter(|(at, _)| *at == position);
         match attempt.and_then(|(_, result)| result) {
             Some(VolumeResult::Done) => None,
-            Some(VolumeResult::Failed) if !keep => None,
+            Some(VolumeResult::Failed)
+                if own.is_none_or(|it| !self.must_succeed(facts, &it, master)) =>
+            {
+                None
+            }
             result => {
                 self.attempt = Some((position, result));
                 Some(VolumeOrder::Rescue { keep })
@@ -79,7 +84,7 @@ impl RescueState {
         let failed = matches!(self.attempt, Some((_, Some(VolumeResult::Failed))));
         let own = facts.copy_on_volume().filter(|own| failed && own.info.is_detached());
         own.zip(pause.master_to_follow(facts, sync))
-            .is_some_and(|(own, master)| self.must_keep(facts, &own, Some(&master)))
+            .is_some_and(|(own, master)| self.must_succeed(facts, &own, Some(&master)))
     }
 
     fn may_have_own_writes(
@@ -97,18 +102,30 @@ impl RescueState {
         let Some(own) = own else { return !facts.volume.is_stored() || info.keys > 0 };
         // A running copy loads a restore or an import only while it is in sync with its master.
         let Some(master) = master else { return !own.is_running() };
+        // The files of a master have more than its record says.
+        let was_master = own.stored.is_some_and(|stored| stored.was_master);
+        let recorded = facts.volume.record().map(|record| record.writes);
+        (own.is_unknown() || recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten))
+            && (was_master || !self.is_contained(facts, &own, master))
+    }
+
+    fn is_contained(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
         // A replica cannot be ahead in its master's stream, even if it was read later.
         let is_contained = facts.copy_of_master(master).is_some_and(|theirs| {
             own.info.replid == theirs.info.replid
                 || (own.info.shares_replid(&theirs.info)
                     && lost_bytes(&own.info, &theirs.info) == 0)
         });
-        let was_contained = self.related_runs.get(&master.run_id) == Some(&true);
-        // The files of a master have more than its record says.
-        let was_master = own.stored.is_some_and(|stored| stored.was_master);
-        let recorded = facts.volume.record().map(|record| record.writes);
-        (own.is_unknown() || recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten))
-            && (was_master || !(is_contained || was_contained))
+        is_contained || self.related_runs.get(&master.run_id) == Some(&true)
+    }
+
+    /// Whether the files must stay until their rescue has succeeded. A node confirms no write beyond the
+    /// position of its copy, so a master that contains that position has them all.
+    fn must_succeed(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
+        let may_lack_confirmed = facts.settings.sync_replicas > 0
+            && master.is_none_or(|master| !self.is_contained(facts, own, master))
+            && !facts.is_named(&facts.membership.name);
+        may_lack_confirmed || self.must_keep(facts, own, master)
     }
 
     /// Whether the hive may lack confirmed writes of this copy: it is another data set, the hive was

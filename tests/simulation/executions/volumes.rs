@@ -353,3 +353,55 @@ fn a_hive_that_another_site_has_taken_over_stays_closed_after_an_outage() {
         w.assert_converges_without_loss(10 * SEC);
     });
 }
+
+/// Both replicas restart while the master's sidecar is down, so no heartbeat has the master's term. If
+/// the data version fell, the records would stand still, and the next pod to restart would win.
+#[test]
+fn an_acting_leader_keeps_the_data_version_of_its_master() {
+    run_scenario(3, volumes, |w| {
+        let [first, master, second] = start(w);
+        let (_, data) = w.restore(master, 20);
+        w.expect_restored(data);
+        expect_recorded(w);
+        w.crash_sidecar(master);
+        [first, second].into_iter().for_each(|host| w.crash_node(host));
+        w.start_hosts(&[first, second]);
+        w.run_for(1_900 * MS);
+        w.start_sidecar(master);
+        w.run_for(3 * SEC);
+        for host in [first, second] {
+            switch_over(w, host);
+            w.run_for(2 * SEC);
+        }
+        stop(w, master);
+        w.write_some(second, 10);
+        w.start_node(master);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// A planted fault lets the stale volume win. The only volume with the last writes must survive that.
+#[test]
+fn files_with_confirmed_writes_stay_until_their_rescue_succeeds() {
+    let wrong_election = |config: &mut SimConfig| {
+        durable_volumes(config);
+        (config.ablation.ignore_data_in_rank, config.ablation.discard_unread) = (true, true);
+    };
+    run_scenario(3, wrong_election, |w| {
+        w.invariants.has_wrong_election = true;
+        let [master, second, stale] = start(w);
+        w.block_redis_port(stale, master, PathState::Refused);
+        w.write_some(master, 10);
+        let data = w.data(master);
+        w.kill_all();
+        w.block_redis_port(stale, master, PathState::Open);
+        w.lose_volume(second);
+        (w.hosts[master].volume.rescue_fails, w.hosts[stale].priority) = (true, 1);
+        w.start_hosts(&[stale, second, master]);
+        w.expect(10 * SEC, "the stale volume wins", |w| w.leads(stale));
+        w.assert_always(5 * SEC, "the files stay", |w| w.data(master) == data);
+        w.hosts[master].volume.rescue_fails = false;
+        w.expect(5 * SEC, "all follow", World::copies_equal);
+        assert!(w.hosts[master].volume.rescued.contains(&data));
+    });
+}
