@@ -122,9 +122,6 @@ pub(crate) struct TaskContext {
     probe_deadlines: VecDeque<Instant>,
 
     pub pending_order: Option<PendingOrder>,
-    /// Until this time the task keeps executing a pending `Follow` order, even if the controller
-    /// has closed the command channel to stop the task.
-    linger_until: Option<Instant>,
     /// The task that saves the data of Redis to a file for the pending [`RedisOrder::Rescue`].
     pub rescue_task: Option<RescueTask>,
     /// The value of `min-replicas-to-write` that this Redis process has not accepted yet.
@@ -162,7 +159,6 @@ impl TaskContext {
             next_report_at: Instant::now(),
             probe_deadlines: VecDeque::new(),
             pending_order: None,
-            linger_until: None,
             rescue_task: None,
             pending_min_replicas: None,
             configured_min_replicas: None,
@@ -218,14 +214,9 @@ impl TaskContext {
                 // process had no CPU time to read it earlier.
                 tokio::task::yield_now().await;
             };
-            let order_lingers =
-                self.linger_until.is_some_and(|linger_end| Instant::now() < linger_end);
-            let accepts_commands =
-                !order_lingers || !self.commands.is_closed() || !self.commands.is_empty();
             tokio::select! { biased;
                 output = future.as_mut() => return WaitResult::Done(output),
-                command = self.commands.recv(), if accepts_commands => match command {
-                    None if order_lingers => continue,
+                command = self.commands.recv() => match command {
                     None => {
                         self.stopped = true;
                         return WaitResult::Stopped;
@@ -293,10 +284,6 @@ impl TaskContext {
             TaskCommand::Order(pending) => {
                 self.cancel_rescue();
                 self.pending_order = Some(pending);
-                // An acting leader sends `Follow` to the old master just before it watches the new
-                // master, which drops this task. The order must still be executed.
-                let is_follow = matches!(pending.order, RedisOrder::Follow(_));
-                self.linger_until = is_follow.then_some(pending.deadline.expires_at);
             }
             TaskCommand::Fence(fence) => {
                 match self.connection.clone().filter(|_| self.run_id == Some(fence.run_id)) {
@@ -423,7 +410,6 @@ impl TaskContext {
         result: Result<ReplicationInfo, OrderError>,
     ) {
         self.cancel_rescue();
-        self.linger_until = None;
         self.send_input(Input::OrderDone { id: pending.id, result }).await;
     }
 

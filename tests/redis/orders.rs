@@ -72,24 +72,6 @@ async fn the_watched_master_is_read_on_request() {
     .await;
 }
 
-/// An acting leader attaches the old master to its successor, and watches the successor a moment
-/// later.
-#[tokio::test]
-async fn an_old_master_is_attached_although_it_is_no_longer_watched() {
-    let Some(binary) = system_redis() else { return };
-    let (server, successor) = (RedisServer::fenced(&binary), RedisServer::master(&binary));
-    let (mut driver, next_master) = (Driver::witness(), master_of(&successor));
-    let run_id = driver.watch(&server).await.run_id;
-    let id = driver.send(Target::Watched, run_id, RedisOrder::Follow(successor.addr));
-    driver.redis.watch(Some(next_master));
-    let following = driver.expect_order_result(id).await.expect("Redis follows");
-    assert_eq!(following.upstream, Some(successor.addr));
-    wait::until_async("the connection to the old master is closed", async || {
-        !server.client_list().contains("redis-hive-watch")
-    })
-    .await;
-}
-
 // The backlog, without which a master does not count its writes
 
 #[tokio::test]

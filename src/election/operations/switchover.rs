@@ -501,11 +501,6 @@ impl Election {
                 OldMaster::Deposed,
             ));
         }
-        if self.facts.is_acting_leader() {
-            // The old master may have no sidecar that could attach it to the successor, so this
-            // acting leader does it. That is safe now, because both servers have the same data.
-            self.send_master_order(RedisOrder::Follow(redis));
-        }
         let reason = format!("{motive}hands the leadership to {successor}, which has every byte");
         Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Serves))
     }
