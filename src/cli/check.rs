@@ -17,10 +17,10 @@ use hive_election::{RedisAddr, RedisRole, Version};
 use hive_net::is_local_ip;
 use hive_redis::client::{RedisAccess, RedisConnection, RedisReply};
 use hive_redis::{
-    AOF_SETTINGS, CHECK_CLIENT_NAME, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
-    RedisInfo, VolumeReport, check_own_address, examine_volume, inspected_settings,
-    query_local_redis, read_settings, refused_replication_commands, replay_problem,
-    replication_rights_problem, setting_warnings,
+    AOF_SETTINGS, CHECK_CLIENT_NAME, FENCE_RIGHTS, MARKER_CHANNEL, REQUIRED_SETTINGS,
+    RedisConfigValues, RedisInfo, VolumeReport, check_own_address, examine_volume,
+    inspected_settings, may_manage_stream_users, query_local_redis, read_settings,
+    refused_replication_commands, replay_problem, replication_rights_problem, setting_warnings,
 };
 use hive_secrets::Secret;
 use hive_status::problem::{Code, Problem};
@@ -834,6 +834,7 @@ async fn check_permissions(
         None => None,
     };
     let user = name.unwrap_or("default");
+    let has_fence = timeout(REDIS_CHECK_TIMEOUT, may_manage_stream_users(connection)).await;
     let Some(replication_refusal) =
         timeout(REDIS_CHECK_TIMEOUT, refused_replication_commands(connection)).await.ok().flatten()
     else {
@@ -864,6 +865,12 @@ async fn check_permissions(
         };
         findings.push(Finding::ok("user", observed));
     }
+    findings.extend((has_fence == Ok(Some(false))).then(|| Finding::warn(
+"user.fence",
+format!("the hive runs without the replication fence, because {user} may not manage ACL users"),
+"while its sidecar is down, a replica can copy any Redis that gets its master's address",
+format!("give {user} these rights on every server: {FENCE_RIGHTS}"),
+)));
     findings
 }
 

@@ -277,6 +277,7 @@ impl Election {
         self.reconcile();
         self.end_stalled_full_syncs();
         self.store_metadata();
+        self.publish_approved_stream();
         self.refresh_record();
         self.finish_start_without();
         self.publish_lease();

@@ -342,6 +342,9 @@ pub enum Action {
     /// Store this metadata in a Redis, before any later order is executed there. Later metadata
     /// replaces earlier metadata.
     StoreMetadata { target: Target, run_id: RunId, metadata: StoredMetadata },
+    /// Let the local Redis log in only to a master with this stream, if that master has the replication
+    /// fence, and before any later order is executed. With `None`, it may log in to any master (rule 2.15).
+    ApproveStream { run_id: RunId, stream: Option<ReplId> },
     /// With `--persistence`: change the volume of this Redis process. [`VolumeInput::Done`] with
     /// `id` follows.
     Volume { id: u64, run_id: RunId, order: VolumeOrder },

@@ -276,6 +276,7 @@ impl Node {
             Action::StoreMetadata { target, run_id, metadata } => {
                 self.redis.store_metadata(target, run_id, metadata)
             }
+            Action::ApproveStream { run_id, stream } => self.redis.approve_stream(run_id, stream),
             Action::AwaitCopies(master) => {
                 self.proxy.set_sync_replicas(master.is_some());
                 self.markers.iter().for_each(|markers| markers.set_target(master));
@@ -520,6 +521,7 @@ impl Node {
                 _ = self.interrupt.recv() => {}
             }
         }
+        self.redis.prepare_for_older_sidecar().await;
         tracing::info!(event = "stopped", "stopped");
     }
 

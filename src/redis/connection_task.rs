@@ -36,6 +36,7 @@ use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
 use crate::settings::credential_rotation::CredentialRotation;
 use crate::settings::election_metadata::MetadataStore;
 use crate::settings::from_election::PendingSettings;
+use crate::settings::replication_fence::ReplicationFence;
 use crate::settings::users::UserSync;
 use crate::settings::write_limits::WriteLimits;
 use crate::skipped_writes::SkipSupervisor;
@@ -76,6 +77,7 @@ pub(crate) struct ConnectionTask {
     pending_settings: PendingSettings,
     metadata: MetadataStore,
     credential_rotation: CredentialRotation,
+    fence: ReplicationFence,
     users: Option<UserSync>,
     settings_sync: SettingsSync,
     resync: ResyncSupervisor,
@@ -117,6 +119,7 @@ impl ConnectionTask {
             pending_settings: PendingSettings::default(),
             metadata: MetadataStore::default(),
             credential_rotation: CredentialRotation::default(),
+            fence: ReplicationFence::default(),
             users,
             settings_sync: SettingsSync::new(successors),
             resync: ResyncSupervisor::default(),
@@ -320,6 +323,9 @@ impl ConnectionTask {
         {
             return Duration::ZERO;
         }
+        if self.fence.read_master(&mut self.context).await.is_err() {
+            return Duration::ZERO;
+        }
         self.context.report_state(RedisState::Up(info.replication)).await;
         if let Some(fault) = fault {
             self.context.send_input(Input::ReplicationFault(fault)).await;
@@ -434,6 +440,7 @@ impl ConnectionTask {
         self.metadata.store_pending(&mut self.context).await?;
         self.pending_settings.apply(&mut self.context).await?;
         self.credential_rotation.advance(&mut self.context).await?;
+        self.fence.advance(&mut self.context).await?;
         self.settings_sync.advance(&mut self.context).await
     }
 
@@ -509,6 +516,7 @@ impl ConnectionTask {
     /// replied. Returns the time until the next poll.
     async fn run_orders(&mut self) -> Duration {
         let polled_at = Instant::now();
+        let mut is_unprepared = false;
         let mut unanswered: Option<(Arc<RedisConnection>, PendingOrder)> = None;
         while let (Some(pending), Some(connection)) =
             (self.context.pending_order, self.context.connection.clone())
@@ -533,8 +541,11 @@ impl ConnectionTask {
                 return delay;
             }
             if self.prepare_order(pending.order, unanswered.is_some()).await.is_err() {
-                if self.context.stopped {
-                    return Duration::ZERO;
+                // Unless a newer order has arrived, Redis may be busy or gone, which the next poll shows.
+                let is_replaced = self.context.pending_order.is_some_and(|it| it.id != pending.id);
+                if self.context.stopped || !is_replaced {
+                    is_unprepared = true;
+                    break;
                 }
                 continue;
             }
@@ -559,7 +570,7 @@ impl ConnectionTask {
             self.abandon_order(connection, pending);
             return Duration::ZERO;
         }
-        if self.context.connection.is_none() {
+        if self.context.connection.is_none() || is_unprepared {
             return Duration::ZERO;
         }
         self.next_poll_delay(polled_at)
@@ -579,6 +590,7 @@ impl ConnectionTask {
             _ => return Ok(()),
         };
         self.metadata.store_pending(&mut self.context).await?;
+        self.fence.prepare_order(&mut self.context).await?;
         self.pending_settings.set_tls_replication(&mut self.context, master).await
     }
 
@@ -694,6 +706,10 @@ impl ConnectionTask {
                     self.paused_for_rescue &= !resumed;
                     self.paused_by_order &= !resumed;
                     self.context.replication = Some(replication);
+                    // The replicas look for the stream user as soon as this master is announced.
+                    if pending.order.promotes() {
+                        self.fence.admit_replicas(&mut self.context).await;
+                    }
                     if !pending.order.preserves_role() {
                         let is_follow = matches!(pending.order, RedisOrder::Follow(_));
                         self.following_since = is_follow.then(Instant::now);

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hive_election_api::{
-    Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, RunId, StoredMetadata, Target,
-    VolumeOrder,
+    Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, ReplId, RunId, StoredMetadata,
+    Target, VolumeOrder,
 };
 use hive_net::{boot_time_us, lock};
 use tokio::sync::{mpsc, watch};
@@ -22,6 +22,7 @@ use crate::markers::{MarkerPublisher, MarkerReader};
 use crate::probe::{OwnAddressProber, RedisProber};
 use crate::rdb::{RescueDirectory, Rescuer};
 use crate::settings::copy_to_replicas::SharedSuccessors;
+use crate::settings::replication_fence::restore_plain_login;
 use crate::settings::users::UserSync;
 use crate::sidecar_liveness::SidecarChecker;
 use crate::stalled_full_syncs::end_full_syncs;
@@ -182,6 +183,22 @@ impl RedisController {
     /// [`RedisOrder::Follow`] is executed. Newer metadata replaces metadata that is not stored yet.
     pub fn store_metadata(&self, target: Target, run_id: RunId, metadata: StoredMetadata) {
         self.send_command(target, TaskCommand::StoreMetadata { run_id, metadata });
+    }
+
+    /// Sets the stream that the local Redis may copy, before a later [`RedisOrder::Follow`] is executed.
+    pub fn approve_stream(&self, run_id: RunId, stream: Option<ReplId>) {
+        self.send_command(Target::Local, TaskCommand::ApproveStream { run_id, stream });
+    }
+
+    /// Gives the local Redis the plain login if the hive has no password. An older sidecar only sets
+    /// `masteruser` together with a password, so after a rollback its Redis could follow no other master.
+    pub async fn prepare_for_older_sidecar(&self) {
+        let has_password = self.settings.access.replication_password().1.is_some();
+        let run_id = self.status.borrow().run_id.filter(|_| !has_password);
+        if let Some((run_id, endpoint)) = run_id.zip(self.settings.local.clone()) {
+            self.approve_stream(run_id, None);
+            restore_plain_login(self.settings.connector(endpoint, "login-")).await;
+        }
     }
 
     /// Lets the local Redis answer reads while it has no link to a master. The election calls this

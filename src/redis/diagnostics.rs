@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hive_election_api::{RedisAddr, RunId, Version};
+use hive_election_api::{RedisAddr, ReplId, RunId, Version};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
@@ -165,6 +165,8 @@ pub(crate) struct StatusRegistry {
     /// expected to start.
     logged_as_startup: Arc<AtomicBool>,
     last_master_reply: Arc<Mutex<Option<MasterReply>>>,
+    /// The stream of the watched master, and whether that master has the user for it.
+    master_fence: Arc<Mutex<Option<(ReplId, bool)>>>,
 }
 
 impl StatusRegistry {
@@ -175,6 +177,7 @@ impl StatusRegistry {
             started_at: Instant::now(),
             logged_as_startup: Arc::default(),
             last_master_reply: Arc::default(),
+            master_fence: Arc::default(),
         };
         (registry, receiver)
     }
@@ -195,6 +198,24 @@ impl StatusRegistry {
     pub fn master_reply_within(&self, time: Duration) -> Option<(RedisAddr, RedisInfo)> {
         let reply = lock(&self.last_master_reply).clone();
         reply.filter(|(at, ..)| at.elapsed() < time).map(|(_, addr, info)| (addr, info))
+    }
+
+    pub fn record_master_fence(&self, stream: ReplId, has_user: bool) {
+        *lock(&self.master_fence) = Some((stream, has_user));
+    }
+
+    /// Whether the master of this stream has the user for it; `None` if that was not read.
+    pub fn is_fenced(&self, stream: ReplId) -> Option<bool> {
+        lock(&self.master_fence).filter(|(read, _)| *read == stream).map(|(_, has_user)| has_user)
+    }
+
+    /// Whether the local Redis denies the user of the hive a command that replicas need.
+    pub fn lacks_replication_rights(&self) -> bool {
+        self.status
+            .borrow()
+            .unreachable_problem
+            .as_ref()
+            .is_some_and(|it| it.code == Code::CopyRights)
     }
 
     /// Sets what `min-replicas-to-write` requires and counts, without waking the receivers.

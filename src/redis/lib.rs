@@ -56,6 +56,7 @@ pub use probe::{
 };
 pub use settings::certificates::CertificateReload;
 pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
+pub use settings::replication_fence::{FENCE_RIGHTS, may_manage_stream_users};
 pub use settings::users::{UserSync, UsersFile};
 pub use settings::{RedisConfigValues, read_settings};
 pub use timing::{

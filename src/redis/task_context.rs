@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election_api::{
-    Input, MAX_LATENESS, OrderError, RedisAddr, RedisOrder, RedisState, ReplicationInfo, RunId,
-    StoredMetadata,
+    Input, MAX_LATENESS, OrderError, RedisAddr, RedisOrder, RedisState, ReplId, ReplicationInfo,
+    RunId, StoredMetadata,
 };
 use hive_net::{DeadlineTimer, boot_time_us};
 use tokio::sync::mpsc;
@@ -61,6 +61,7 @@ pub(crate) enum TaskCommand {
     ServeStale,
     SetMinReplicas { run_id: RunId, replicas: u32 },
     StoreMetadata { run_id: RunId, metadata: StoredMetadata },
+    ApproveStream { run_id: RunId, stream: Option<ReplId> },
 }
 
 /// An order of the election whose result has not been reported yet.
@@ -130,6 +131,8 @@ pub(crate) struct TaskContext {
     pub configured_min_replicas: Option<u32>,
     /// The metadata that is not stored in this Redis process yet.
     pub pending_metadata: Option<(RunId, StoredMetadata)>,
+    /// The only stream that this Redis process may copy, or `None` if it may copy any.
+    pub approval: Option<(RunId, Option<ReplId>)>,
     pub serve_stale: ServeStaleState,
 }
 
@@ -163,6 +166,7 @@ impl TaskContext {
             pending_min_replicas: None,
             configured_min_replicas: None,
             pending_metadata: None,
+            approval: None,
             serve_stale: ServeStaleState::Disabled,
         }
     }
@@ -307,6 +311,7 @@ impl TaskContext {
             TaskCommand::StoreMetadata { run_id, metadata } => {
                 self.pending_metadata = Some((run_id, metadata));
             }
+            TaskCommand::ApproveStream { run_id, stream } => self.approval = Some((run_id, stream)),
             TaskCommand::ServeStale if self.serve_stale == ServeStaleState::Disabled => {
                 self.serve_stale = ServeStaleState::Requested;
             }

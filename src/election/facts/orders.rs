@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, RESCUE_TIMEOUT};
-use crate::{RedisOrder, ReplicationInfo, RunId, Time};
+use crate::{RedisOrder, ReplId, ReplicationInfo, RunId, Time};
 
 /// The unanswered order to the local Redis, and the earlier results on which later orders depend.
 #[derive(Debug, Default)]
@@ -18,6 +18,8 @@ pub(crate) struct OrderTracker {
     writes_paused: bool,
     /// The run id and offset of the copy that was last saved to `--rescue-dir`.
     rescued: Option<(RunId, u64)>,
+    /// What the driver was last told of the stream that the local Redis may copy.
+    approval: Option<(RunId, Option<ReplId>)>,
 }
 
 /// An order that has no result yet.
@@ -123,6 +125,11 @@ impl OrderTracker {
     /// Whether saving this copy to `--rescue-dir` was already attempted, at the same offset.
     pub(crate) fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
         self.rescued == Some((copy.run_id, copy.offset))
+    }
+
+    /// Notes the stream that this Redis may copy. Returns whether that has changed.
+    pub(crate) fn record_approval(&mut self, run_id: RunId, stream: Option<ReplId>) -> bool {
+        self.approval.replace((run_id, stream)) != Some((run_id, stream))
     }
 
     pub(crate) fn record_failed_promotion(&mut self, now: Time) {

@@ -61,6 +61,20 @@ impl Election {
         }
     }
 
+    /// Tells the driver which stream the local Redis may copy (rule 2.15). A person may point a Redis at any
+    /// master during a pause, and the master has no link. Otherwise an earlier approval stays until there is
+    /// a new one, also through a restart of the sidecar.
+    pub(crate) fn publish_approved_stream(&mut self) {
+        let local = &self.facts.local;
+        let is_free = self.pause.is_on() || (local.is_hive_master() && local.has_master_role());
+        let stream = local.approved_stream().filter(|_| !is_free);
+        if let Some(run_id) = local.run_id().filter(|_| is_free || stream.is_some())
+            && self.facts.orders.record_approval(run_id, stream)
+        {
+            self.actions.push(Action::ApproveStream { run_id, stream });
+        }
+    }
+
     /// Probes one Redis, unless a probe is running or one that was sent at `not_before` or later
     /// has an answer.
     pub(crate) fn probe(&mut self, addr: RedisAddr, not_before: Time) {
@@ -173,6 +187,7 @@ impl Election {
         // These orders change the stream, so a sidecar that restarts has to find the next one in Redis.
         if matches!(order, RedisOrder::Follow(_) | RedisOrder::Promote { .. }) {
             self.store_metadata();
+            self.publish_approved_stream();
         }
         self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
         true

@@ -9,6 +9,7 @@ use secrecy::{ExposeSecret, SecretString};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::replication_fence::is_stream_user;
 use super::{RedisConfigValues, read_settings, set_setting, try_get_setting};
 use crate::client::{RedisAccess, RedisConnection, RedisReply, sanitize_text};
 use crate::diagnostics::{BootFenceState, LocalRedisStatus};
@@ -249,7 +250,7 @@ async fn correct_setting(
         status.warnings.push(Problem::new(Code::SettingUnknown, &[&name, &"it has none"]));
         return Some(());
     };
-    if old == value {
+    if old == value || (name == "masteruser" && is_stream_user(old)) {
         return Some(());
     }
     if name == TLS_REPLICATION_SETTING

@@ -668,9 +668,16 @@ impl UserQuery {
     }
 }
 
+/// Reads the ACL users that every server should have. Only a master has a stream user.
+async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<AclUsers> {
+    let mut users = read_all_users(connection, query).await?;
+    users.retain(|name, _| !super::replication_fence::is_stream_user(name));
+    Some(users)
+}
+
 /// Reads the ACL users, with less detail if the permissions do not suffice. Returns `None` if Redis
 /// does not reply.
-async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<AclUsers> {
+async fn read_all_users(connection: &RedisConnection, query: UserQuery) -> Option<AclUsers> {
     if query == UserQuery::Rules {
         match connection.query(&["ACL", "LIST"]).await {
             RedisReply::List(lines) => {

@@ -7,6 +7,7 @@ pub(crate) mod copy_to_replicas;
 pub(crate) mod credential_rotation;
 pub(crate) mod election_metadata;
 pub(crate) mod from_election;
+pub(crate) mod replication_fence;
 pub(crate) mod users;
 pub(crate) mod write_limits;
 

@@ -108,7 +108,7 @@ pub(super) struct ScriptNotes {
     pub replay_cure: Option<String>,
     /// The script has given `default` a selector with all rights, for the replay.
     has_lent_rights: bool,
-    /// The script has given `ACL SETUSER` to the user of the hive, only to remove that selector.
+    /// The script of an older release has given the user of the hive `ACL SETUSER` for this start only.
     has_granted_setuser: bool,
     /// No sidecar has seen the end of this load yet.
     pub is_loading: bool,

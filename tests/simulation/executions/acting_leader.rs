@@ -94,6 +94,7 @@ fn sidecars_that_restart_in_an_election_make_no_second_master() {
 #[test]
 fn a_master_without_a_sidecar_is_found_up_the_chain() {
     run_scenario(4, default_config, |w| {
+        w.config.has_fence = false;
         w.start_hive_on(&[A, B, C]);
         w.start_writers();
         w.run_up_to(SEC);

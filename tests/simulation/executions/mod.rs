@@ -28,6 +28,7 @@ pub mod stopping;
 pub mod switchover;
 pub mod sync_replicas;
 pub mod terms;
+pub mod unapproved_syncs;
 pub mod unreadable_copies;
 pub mod volume_quorum;
 pub mod volumes;

@@ -512,6 +512,7 @@ fn a_replica_that_has_hung_is_promoted_beside_a_better_copy_without_a_sidecar() 
 fn a_copy_of_a_stranger_loses_when_its_sidecar_returns() {
     for configure in [default_config, one_sync_replica, durable_volumes] {
         run_scenario(3, configure, |w| {
+            w.config.has_fence = false;
             w.start_all(50 * MS);
             w.expect(30 * SEC, "all follow", World::copies_equal);
             w.run_for(3 * SEC);

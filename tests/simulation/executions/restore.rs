@@ -326,6 +326,7 @@ fn a_copy_of_unknown_term_does_not_undo_a_restore_that_another_node_still_loads(
 }
 
 fn miss_the_second_restore(w: &mut World, sidecar_runs_briefly: bool) {
+    w.config.has_fence = false;
     w.start_hive();
     w.crash_sidecar(C);
     w.run_for(3 * SEC);
@@ -579,6 +580,7 @@ fn later_writes_stay_whenever_the_restoring_sidecar_restarts() {
 #[test]
 fn a_winner_that_copied_a_restore_without_its_sidecar_gets_writes_confirmed() {
     run_scenario(3, one_sync_replica, |w| {
+        w.config.has_fence = false;
         w.start_sync_hive();
         w.crash_node(A);
         w.expect(10 * SEC, "another node is the master", |w| w.is_master(B) || w.is_master(C));

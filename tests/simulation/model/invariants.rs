@@ -699,7 +699,10 @@ impl World {
         if self.hosts[source].foreign.is_some() {
             let is_unguarded =
                 !self.is_awake(host) || self.net.had_fault(self.now, host, host, STABLE_PERIOD);
-            if self.excuses(Exception::StrangerCopied, is_unguarded) {
+            if self.excuses(
+                Exception::StrangerCopied,
+                is_unguarded && !self.hosts[host].redis.has_fenced_link,
+            ) {
                 self.invariants.copied_strangers.insert(source);
             } else {
                 self.record_violation("INV-27", host, || "copies a foreign Redis".into());
@@ -707,9 +710,9 @@ impl World {
             return;
         }
         self.invariants.has_unguarded_load |=
-            self.hosts[source].redis.follows_loader() && !self.is_awake(host);
+            self.hosts[source].redis.follows_loader() && self.is_unguarded(host);
         let was_unguarded = self.invariants.unguarded_copies.remove(&host);
-        if !self.is_awake(host) {
+        if self.is_unguarded(host) {
             self.invariants.unguarded_copies.insert(host);
         }
         let (redis, host_name) = (&self.hosts[host].redis, host_name(source));
@@ -770,7 +773,8 @@ impl World {
     fn excuses_unguarded_sync(&self, host: usize) -> bool {
         let busy_until = self.hosts[host].redis.busy_until;
         let was_busy = busy_until > 0 && self.now < busy_until + STABLE_PERIOD;
-        self.excuses(Exception::UnguardedFullSync, !self.is_awake(host) || was_busy)
+        let is_plain = !self.hosts[host].redis.has_fenced_link;
+        self.excuses(Exception::UnguardedFullSync, is_plain && (!self.is_awake(host) || was_busy))
     }
 
     /// Whether this full sync replaces a copy that ranks before the master's, without an excuse.

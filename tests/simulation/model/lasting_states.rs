@@ -193,7 +193,7 @@ impl Case {
 
     fn build_world(&self, logging: bool, rng: &mut Rng) -> World {
         let size = self.states[0].members.len();
-        let mut config = SimConfig { logging, ..SimConfig::new(self.seed) };
+        let mut config = SimConfig { logging, ..SimConfig::for_search(self.seed) };
         if self.mode != Mode::Available {
             (config.quorum, config.members) = (size as u32 / 2 + 1, size);
         }

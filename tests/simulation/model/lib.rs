@@ -33,6 +33,7 @@ pub mod people;
 mod possible_elections;
 pub mod queries;
 pub mod redis;
+mod replication_fence;
 #[path = "../../support/rng.rs"]
 pub mod rng;
 pub mod scenario;

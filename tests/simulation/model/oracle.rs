@@ -251,7 +251,7 @@ impl Oracle {
         let redis = &machine.redis;
         let described = redis.metadata.and_then(|text| text.copy).map(|copy| copy.replid);
         let has_other_copy = redis.alive
-            && !self.world.is_awake(host)
+            && self.world.is_unguarded(host)
             && described.is_some_and(|it| it != redis.replid && it != redis.replid2);
         is_volume_lost
             || self.world.excuses(Exception::UnguardedFullSync, has_other_copy)

@@ -124,7 +124,11 @@ impl World {
         } else {
             self.store_metadata(host, generation);
             self.check_order(server, command);
+            self.prepare_fence(host, server, command);
             let outcome = self.apply_order(server, command);
+            if command.promotes() {
+                self.refresh_fence(host, server);
+            }
             self.end_own_pause((host, generation), server, command);
             self.send_order_reply(host, generation, order_no, outcome);
         }

@@ -86,6 +86,12 @@ pub struct SimRedis {
     pub(crate) has_loaded_file: bool,
     /// What a sidecar has stored in this Redis, such as the term of its copy.
     pub metadata: Option<StoredMetadata>,
+    /// The stream whose ACL user it has.
+    pub(crate) stream_user: Option<HexId>,
+    /// `masteruser`: the stream whose user it logs in as, or `None` for the plain login.
+    pub(crate) master_user: Option<HexId>,
+    /// Its last link began with the login of a stream user.
+    pub(crate) has_fenced_link: bool,
 }
 
 /// The state of a replica's link to its master.
@@ -180,6 +186,9 @@ impl SimRedis {
             backlog_bytes: BACKLOG_BYTES,
             has_loaded_file: false,
             metadata: None,
+            stream_user: None,
+            master_user: None,
+            has_fenced_link: false,
         }
     }
 
@@ -434,7 +443,12 @@ impl World {
         if !open || !source.alive || self.hosts[master].foreign == Some(ForeignRedis::Rejects) {
             return self.schedule_in(SEC, retry);
         }
-        match source.psync_reply(&self.hosts[host].redis) {
+        if !self.accepts_login(master, host) {
+            return self.schedule_in(SEC, retry);
+        }
+        let reply = source.psync_reply(redis);
+        self.hosts[host].redis.has_fenced_link = redis.master_user.is_some();
+        match reply {
             PsyncReply::Refused => self.schedule_in(SEC, retry),
             PsyncReply::Partial => self.partial_resync(host, master),
             PsyncReply::Full
@@ -574,7 +588,7 @@ impl World {
 
     pub fn start_load(&mut self, host: usize, sync: FullSync, link_no: u32) {
         self.check_flush(host, sync);
-        if !self.is_awake(host) {
+        if self.is_unguarded(host) {
             let machine = &mut self.hosts[host];
             machine.volume.unguarded.extend([machine.volume.files, machine.redis.data]);
         }
@@ -625,6 +639,7 @@ impl World {
             && source.alive
             && source.generation == source_generation
             && source.replid == sync.replid
+            && (!self.hosts[host].redis.has_fenced_link || self.accepts_login(master, host))
             && self.net.can_reach_redis(host, master);
         let redis = &mut self.hosts[host].redis;
         redis.finish_load(sync, link_up);
@@ -649,10 +664,18 @@ impl World {
 
     /// This Redis closes the links of its replicas, which reconnect as soon as they notice.
     pub(crate) fn disconnect_replicas(&mut self, master: usize, generation: u32) {
+        self.disconnect_replicas_if((master, generation), |_| true);
+    }
+
+    pub(crate) fn disconnect_replicas_if(
+        &mut self,
+        (master, generation): ProcessId,
+        is_affected: fn(&SimRedis) -> bool,
+    ) {
         for host in 0..self.hosts.len() {
             let redis = &self.hosts[host].redis;
             let Some(from) = redis.link.source() else { continue };
-            if !redis.alive || from != (master, generation) {
+            if !redis.alive || from != (master, generation) || !is_affected(redis) {
                 continue;
             }
             if self.net.can_reach_redis(host, master) {

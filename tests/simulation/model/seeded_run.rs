@@ -362,8 +362,14 @@ fn build_world(plan: &FaultPlan, seed: u64, logging: bool, rng: &mut Rng) -> Wor
         _ => (pick_host_count(rng, plan.hosts), 1, false),
     };
     let FaultPlan { ablation, with_problems, traced, .. } = *plan;
-    let mut config =
-        SimConfig { logging, quorum, ablation, with_problems, traced, ..SimConfig::new(seed) };
+    let mut config = SimConfig {
+        logging,
+        quorum,
+        ablation,
+        with_problems,
+        traced,
+        ..SimConfig::for_search(seed)
+    };
     config.hidden_obstacles = plan.hidden_obstacles;
     config.persistence = plan.persistence;
     config.members = if plan.members { hosts } else { 0 };
@@ -515,6 +521,7 @@ impl World {
         }
         let lost = self.lost_writes(self.data(master));
         self.check_writes_on_all_hosts();
+        self.check_fence();
         self.check_stop_with_new_faults();
         Some((took, lost))
     }

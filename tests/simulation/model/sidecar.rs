@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::{
     Action, AdminRequest, Clocks, Election, Epoch, Incarnation, Input, Leadership, Master, Member,
-    NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationFault, Route, RunId,
-    Settings, StoredMetadata, Target, Time, Version,
+    NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState, ReplId, ReplicationFault,
+    Route, RunId, Settings, StoredMetadata, Target, Time, Version,
 };
 
 use crate::clients::ClientRequest;
@@ -77,6 +77,10 @@ pub struct Sidecar {
     pub(crate) pending_min_replicas: Option<(Target, RunId, u32)>,
     /// Metadata that the local Redis and the watched master have not stored yet.
     pub(crate) pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
+    /// The last `Action::ApproveStream`.
+    pub(crate) approval: Option<(RunId, Option<ReplId>)>,
+    /// The stream of the watched master, and whether that master has its stream user.
+    pub(crate) master_fence: Option<(ReplId, bool)>,
     /// The run id of the local Redis when the sidecar last read the metadata from it. A new run id
     /// makes the sidecar read the metadata again.
     known_run: Option<RunId>,
@@ -187,6 +191,8 @@ impl World {
             order_no: 0,
             pending_min_replicas: None,
             pending_metadata: [None, None],
+            approval: None,
+            master_fence: None,
             known_run: None,
             stopping_since: None,
             exits_at: None,
@@ -567,6 +573,7 @@ impl World {
                 sidecar.pending_metadata[order_slot(target)] = Some((run_id, metadata));
                 self.schedule_in(500, SimEvent::ApplySettings { host, generation });
             }
+            Action::ApproveStream { run_id, stream } => sidecar.approval = Some((run_id, stream)),
             Action::CheckSidecar { addr, node } => {
                 let delay = self.rng.between(200, 2 * MS);
                 self.schedule_in(delay, SimEvent::CheckSidecar { host, generation, addr, node });
@@ -667,6 +674,9 @@ impl World {
         if !self.hosts[host].witness {
             let local = self.probe(host, self.redis_addr(host));
             self.read_metadata_of_new_run(host, generation, local);
+            if local.info().is_some() {
+                self.refresh_fence(host, host);
+            }
             let Some(sidecar) = self.sidecar(host, generation) else { return };
             if let Some(state) = debounce_silence(local, &mut sidecar.local_silent_since, now) {
                 sidecar.polled_state = Some(state);
@@ -678,6 +688,9 @@ impl World {
         let state = self.probe(host, addr);
         let process =
             self.host_at(addr.ip).map(|process| (process, self.hosts[process].redis.generation));
+        if let Some((master, _)) = state.info().and(process) {
+            self.read_master_fence(host, master);
+        }
         if self.running_sidecar(host).watch.as_ref().is_some_and(|watch| watch.process != process) {
             self.deliver_metadata(host, generation, state, false);
         }

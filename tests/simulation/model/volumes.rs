@@ -178,7 +178,7 @@ impl World {
                 is_stored_replica && self.replaces(sync.data, redis.data),
             )
             && !self.excuses(Exception::EverySec, is_stored_replica && is_everysec)
-            && !self.excuses(Exception::UnguardedVolume, is_running && !self.is_awake(host))
+            && !self.excuses(Exception::UnguardedVolume, is_running && self.is_unguarded(host))
         {
             return self.record_violation("INV-52", host, || format!("{lost} writes are erased"));
         }

@@ -39,6 +39,8 @@ pub type ProcessId = (usize, u32);
 /// The settings of a world. Ranges are pairs of the shortest and the longest duration.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
+    /// The hive's user has the rights for the replication fence.
+    pub has_fence: bool,
     pub seed: u64,
     /// Whether the run keeps a log. Logging is slow, so only a failed run is repeated with it.
     pub logging: bool,
@@ -110,8 +112,15 @@ pub struct SimConfig {
 }
 
 impl SimConfig {
+    /// The settings for a random run. About one hive in seven lacks the fence. The period is a prime that selects
+    /// nothing else.
+    pub fn for_search(seed: u64) -> SimConfig {
+        SimConfig { has_fence: seed % 13 < 11, ..SimConfig::new(seed) }
+    }
+
     pub fn new(seed: u64) -> SimConfig {
         SimConfig {
+            has_fence: true,
             seed,
             logging: false,
             first_ip: 1,

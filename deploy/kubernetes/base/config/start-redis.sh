@@ -106,8 +106,7 @@ empty_base_max=256
 # The most tenths of a second for a trial load of the AOF, because a probe of a hive waits for the port.
 polls_max=200
 # What the user of the hive may do: docs/reference/redis.md.
-rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +@pubsub resetchannels &redis-hive:*'
-[ -z "${HIVE_USERS_FILE-}" ] || rights="$rights +acl|setuser +acl|deluser"
+rights='-@all +info +replicaof +config|get +config|set +client|setname +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +acl|list +acl|setuser +acl|deluser +@pubsub resetchannels &redis-hive:*'
 cluster_rights='+info +cluster +config|get +config|set +client|setname +client|list +client|kill +acl +flushall +function +psync +sync +replconf +readonly +xread %R~redis-hive:*'
 # What redis_exporter runs, also with its options for keys, clients and scripts.
 exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval +evalsha'
@@ -510,13 +509,9 @@ allow_replay() {
     all:*) return 0 ;;
     off:)
         # Nobody can log in as this user. The sidecar takes the rights back when Redis has loaded the AOF, so that the user
-        # does not have them if it is switched on later. Then the sidecar drops its own right to do that.
+        # does not have them if it is switched on later.
         lent_rights=' (~* \&* +@all)'
         note lent
-        if ! is_cluster && [ -n "$password_file" ] && [ -n "$username" ] && [ -z "${HIVE_USERS_FILE-}" ]; then
-            rights="$rights +acl|setuser"
-            note granted
-        fi
         return 0
         ;;
     esac

@@ -229,5 +229,7 @@ fn first_refusal(users: &[User], replies: &[RedisReply]) -> Option<String> {
 /// Whether the file can neither change nor remove this user. A wrong rule for `default` or for the
 /// user of the hive would cut all nodes off from their servers at once.
 fn is_reserved(name: &str, own_user: Option<&str>) -> bool {
-    ["default", EXPORTER_USER, TRIAL_USER].contains(&name) || Some(name) == own_user
+    ["default", EXPORTER_USER, TRIAL_USER].contains(&name)
+        || Some(name) == own_user
+        || super::replication_fence::is_stream_user(name)
 }
