@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::types::{Epoch, LineageId, ReplId, RunId, Term};
+use super::types::{Epoch, LineageId, NodeId, ReplId, RunId, Term};
 
 /// A point in the replication stream of a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -144,8 +144,10 @@ pub struct VolumeStatus {
     /// When the hive starts without them, if the stored copies in reach are enough (rule 9.4). It is
     /// zero while only a member that loads is waited for.
     pub starts_in: Option<Duration>,
-    /// The local copy is not replaced, because it must be kept and its rescue fails (rule 9.9).
+    /// The local copy is not replaced, because its rescue must succeed first, and fails (rule 9.9).
     pub awaits_rescue: bool,
+    /// A node whose record outranks the copy that runs there (rule 9.13).
+    pub outdated_record: Option<NodeId>,
 }
 
 /// The members that hold one data set.

@@ -323,6 +323,11 @@ with_cluster_problems! {
             "Only if you cannot make room and do not need these writes, discard the data of {pod} for good. Despite the name of the command, the pod stays in the hive, and copies the master:",
             "$ {redis-hive} start-without {members}"]
         see "operate/volumes.md#get-data-from-a-rescued-aof";
+    RecordOutdated "record-outdated" Risk
+        says "the state file of {} makes its volume look newer than the running data"
+        means "Versions 0.3.0 and 0.4.0 could forget that the data had once been restored, and then stopped updating their state files. Nothing is lost yet. But if a pod restarts with one of these versions, its volume can win an election and undo the latest writes. Newer sidecars repair this by themselves."
+        advice ["Upgrade all pods, and do not restart a pod with the old version meanwhile.", FINISH_ROLLOUT]
+        see "operate/upgrade.md";
     RedisLogin "redis-login" Risk
         says "{}: Redis does not accept the credentials or their rights: {}"
         means "The sidecar cannot manage its Redis, because the password or the user is wrong, or the user is missing a permission. Renaming `AUTH` has the same effect. The data in this Redis is untouched, but it cannot take over in a failover."

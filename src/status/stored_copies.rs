@@ -10,7 +10,10 @@ pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec
     let blocked =
         || Problem::new(Code::RescueBlocks, &[&me]).with_nodes([me]).with_members([own_name]);
     let blocked = view.volume.as_ref().is_some_and(|volume| volume.awaits_rescue).then(blocked);
-    blocked.into_iter().chain(conflict_problem(&view.conflict)).collect()
+    let outdated = view.volume.as_ref().and_then(|volume| volume.outdated_record);
+    let outdated =
+        outdated.map(|it| Problem::new(Code::RecordOutdated, &[&it.ip]).with_nodes([it.ip]));
+    blocked.into_iter().chain(outdated).chain(conflict_problem(&view.conflict)).collect()
 }
 
 /// Names the command that keeps each data set, which is the one that discards all others.

@@ -46,14 +46,18 @@ impl Facts {
     /// the newest term in it. A replica only shares the data version.
     fn adopt_term_of_stream(&mut self) {
         let own = self.local.complete_copy().filter(|it| it.is_running() && !it.is_unknown());
-        let Some(DataCopy { info, .. }) = own else { return };
+        let Some(DataCopy { info, in_sync, lineage, .. }) = own else { return };
         let newest = self.term_of_stream(info.run_id, info.replid, None);
         if info.role == RedisRole::Master {
             self.local.raise_term(newest);
         }
         let term = self.local.term().or_else(|| self.has_missed_restore(&info).then(Term::default));
-        let version = newest.map(|it| Term { epoch: Epoch(0), ..it });
-        self.local.raise_term(term.map(|term| term.merge(version.unwrap_or_default())));
+        // Versions 0.3.0 and 0.4.0 could lose the data version of a running hive, which its records kept (rule 9.13).
+        let recorded = self.volume.record().map(|record| record.position);
+        let recorded =
+            recorded.filter(|it| in_sync && Some(it.lineage) == lineage).map(|it| it.term);
+        let version = Term { epoch: Epoch(0), ..newest.max(recorded).unwrap_or_default() };
+        self.local.raise_term(term.map(|term| term.merge(version)));
     }
 
     /// Whether adopted data shares no stream with the copies of the newest restore. Without a term, it would

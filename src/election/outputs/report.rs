@@ -282,6 +282,7 @@ impl Election {
             record: facts.volume.record().cloned(),
             recorded: volume::is_recorded(facts, pause),
             awaits_rescue: self.rescue.awaits_rescue(facts, sync, pause),
+            outdated_record: volume::node_with_outdated_record(facts),
             starts_in: missing
                 .first()
                 .and_then(|_| cold_start::time_to_start(facts, sync, |_| true)),

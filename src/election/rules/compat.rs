@@ -11,7 +11,7 @@ use crate::facts::Facts;
 use crate::facts::remote_redis::master_copy_from;
 use crate::facts::terms::directly_related;
 use crate::frame::{Heartbeat, LeaderSummary, VoteRequest};
-use crate::{CopyState, DataCopy, HexId};
+use crate::{CopyState, DataCopy, HexId, NodeId, NodeRole};
 
 /// The orders of copies, oldest first, with their numbers in the peer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +72,25 @@ pub(crate) fn ranking_version_of(facts: &Facts, request: &VoteRequest) -> Rankin
 
 pub(crate) fn ranks_by_term(facts: &Facts) -> bool {
     ranking_version(facts) > RankingVersion::ByOffset
+}
+
+/// A leader of version 0.3.0 or 0.4.0 whose record outranks the copy of its master, with that copy. Such a
+/// leader reports its copy as recorded, but announces a higher data version, or no position at all because its
+/// record has stayed in an earlier stream (rule 9.13).
+pub(crate) fn leader_with_outdated_record(facts: &Facts) -> Option<(NodeId, DataCopy)> {
+    facts.heartbeats().find_map(|(node, _, it)| {
+        let (volume, copy) = it
+            .volume
+            .as_ref()
+            .zip(it.copy)
+            .filter(|_| it.ranking < RankingVersion::Current as u8)?;
+        let leads = it.role == NodeRole::Leader && it.followed_master()?.run_id == copy.info.run_id;
+        let is_outdated = match volume.announced {
+            Some(position) => position.term.data_version > copy.term?.data_version,
+            None => !volume.master_records,
+        };
+        (leads && volume.recorded && is_outdated).then_some((node, copy))
+    })
 }
 
 /// The ranking that the leader used when it made this summary.

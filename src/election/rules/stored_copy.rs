@@ -13,7 +13,7 @@ use crate::facts::Facts;
 use crate::facts::local_redis::{Admission, UNKNOWN_STATE};
 use crate::facts::terms::directly_related;
 use crate::rules::ranking::contains_copy;
-use crate::rules::{SyncReplicas, ranking};
+use crate::rules::{SyncReplicas, compat, ranking};
 use crate::{DataCopy, DataSetHolders, DataSetState, NodeRole, SyncState, Term, WriteLevel};
 
 /// Why a stored copy must not win.
@@ -41,6 +41,12 @@ struct MemberCopy<'a> {
 pub(crate) fn admit(facts: &Facts, sync: &SyncReplicas) -> Option<(Admission, Term, bool)> {
     let own = facts.local.actual_copy().filter(|copy| copy.stored.is_some())?;
     let mut term = facts.volume.stored_record()?.position.term;
+    // The running hive has lost the data version of this record, and has continued its data since (rule 9.13).
+    let master =
+        compat::leader_with_outdated_record(facts).filter(|(_, it)| it.lineage == own.lineage);
+    if let Some(running) = master.and_then(|(_, it)| it.term).filter(|it| it.epoch >= term.epoch) {
+        term.data_version = term.data_version.min(running.data_version);
+    }
     let own = DataCopy { term: Some(term), ..own };
     let objection = objection_to(facts, sync, &own, |name| !facts.is_named(name));
     let before = facts.local.admission();

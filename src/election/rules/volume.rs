@@ -12,13 +12,13 @@ use core::mem;
 
 use crate::facts::Facts;
 use crate::rules::ranking::contains_copy;
-use crate::rules::{PauseState, SyncReplicas, ranking};
+use crate::rules::{PauseState, SyncReplicas, compat, ranking};
 use crate::timers::{
     FINAL_RECORD_TIMEOUT, RECORD_INTERVAL, VOLUME_FAILURE_TIMEOUT, VOLUME_SWITCHOVER_BACKOFF,
 };
 use crate::{
-    DataCopy, Epoch, Leadership, Marker, Master, Position, Record, RedisOrder, ReplId, Time,
-    VolumeOrder, VolumeState,
+    DataCopy, Epoch, Leadership, Marker, Master, NodeId, Position, Record, RedisOrder, ReplId,
+    Time, VolumeOrder, VolumeState,
 };
 
 /// What the next record has to say. It is reset when Redis restarts.
@@ -240,6 +240,9 @@ pub(crate) fn record_fate(facts: &Facts, master: Option<Master>) -> RecordFate {
     let Some(recorded) = recorded.filter(|_| !ablated!(facts, volume_follows_at_once)) else {
         return RecordFate::Stays;
     };
+    // A stored copy may rank below its record, which then has to bring the data version back (rule 9.13).
+    let term = own.filter(|own| own.stored.is_some()).and_then(|own| own.term);
+    let recorded = Position { term: term.unwrap_or(recorded.term), ..recorded };
     let is_covered = |position: Option<Position>| {
         position
             .is_some_and(|it| it.lineage.is_same_data_set(recorded.lineage) && covers(it, recorded))
@@ -305,6 +308,21 @@ pub(crate) fn has_final_record(facts: &Facts, since: Time) -> bool {
 }
 
 // --- What is reported ---
+
+/// A node whose record has a higher data version than the copy that runs there. That volume would win after a
+/// restart, although it lacks the latest writes (rule 9.13).
+pub(crate) fn node_with_outdated_record(facts: &Facts) -> Option<NodeId> {
+    let own = facts
+        .local
+        .complete_copy()
+        .filter(|it| it.is_running() && facts.volume.holds_running_copy());
+    let terms = facts.volume.record().zip(own.and_then(|own| own.term));
+    let is_outdated =
+        terms.is_some_and(|(record, own)| record.position.term.data_version > own.data_version);
+    is_outdated
+        .then_some(facts.settings.me)
+        .or(compat::leader_with_outdated_record(facts).map(|(node, _)| node))
+}
 
 pub(crate) fn state(facts: &Facts, pause: &PauseState) -> Option<VolumeState> {
     facts.settings.persistence.then(|| {
