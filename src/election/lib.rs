@@ -176,12 +176,13 @@ impl Election {
     }
 
     /// Whether this node would win an election with the copy `own`, if just these nodes voted, with
-    /// these copies. The simulator tries all elections in this way.
+    /// these copies, and `others` more without a copy. The simulator tries all elections in this way.
     #[cfg(feature = "testing")]
-    pub fn could_win(&self, own: DataCopy, votes: &[(&Election, DataCopy)]) -> bool {
+    pub fn could_win(&self, own: DataCopy, votes: &[(&Election, DataCopy)], others: usize) -> bool {
         let voters = votes.iter().map(|(it, _)| *it).chain([self]);
         let copies = votes.iter().map(|(_, copy)| *copy).chain([own]);
-        self.sync.are_enough(&self.facts, voters.map(|it| (&it.sync, &it.facts)))
+        1 + votes.len() + others >= self.facts.settings.quorum as usize
+            && self.sync.are_enough(&self.facts, voters.map(|it| (&it.sync, &it.facts)))
             && rules::ranking::ranks_first(&self.facts, &own, copies.collect())
     }
 

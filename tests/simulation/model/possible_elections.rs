@@ -53,12 +53,16 @@ impl World {
             let (candidate, own) = self.vote_of(winner)?;
             let others = hosts.clone().filter(|host| *host != winner);
             let others: Vec<_> = others.filter_map(|it| Some((it, self.vote_of(it)?))).collect();
+            // A witness, or a node whose Redis does not answer, adds to the quorum.
+            let without_copy =
+                self.hosts.iter().filter(|it| it.sidecar.is_some()).count() - others.len() - 1;
             (0..1 << others.len()).find_map(|set: u32| {
                 let voters = others.iter().enumerate().filter(|(at, _)| set >> at & 1 == 1);
                 let votes: Vec<_> = voters.clone().map(|(_, (_, vote))| *vote).collect();
                 let names = voters.map(|(_, (host, _))| host_name(*host));
                 let is_admitted = !votes.iter().any(|(_, copy)| keeps_from_ranking(copy, &own));
-                (is_admitted && candidate.could_win(own, &votes)).then(|| (winner, names.collect()))
+                (is_admitted && candidate.could_win(own, &votes, without_copy))
+                    .then(|| (winner, names.collect()))
             })
         })
     }
