@@ -13,6 +13,7 @@ use hive_election::{
 
 use crate::exceptions::Exception;
 use crate::history::{Dataset, WriteId};
+use crate::ranks::Ranks;
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
 use crate::sidecar::{ObservedState, Sidecar};
 use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
@@ -48,7 +49,8 @@ const MAX_TRACKED_REPLIES: usize = 256;
 const MIB: u64 = 1 << 20;
 
 /// The invariants that say which copy must win.
-const BROKEN_BY_WRONG_ELECTION: [&str; 5] = ["INV-25", "INV-26", "INV-28", "INV-30", "INV-58"];
+const BROKEN_BY_WRONG_ELECTION: [&str; 6] =
+    ["INV-25", "INV-26", "INV-28", "INV-30", "INV-58", "INV-59"];
 
 /// A hive whose master is a foreign Redis copies it and gives it orders, and its writes fail.
 const BROKEN_BY_FOREIGN_MASTER: [&str; 3] = ["INV-27", "INV-35", "INV-55"];
@@ -75,6 +77,7 @@ pub struct Invariants {
     pub confirmations: u64,
     pub transfers: Vec<SentTransfer>,
     newest_leadership: NewestLeadership,
+    pub(crate) ranks: Ranks,
     /// The address and incarnation of every sidecar that was ever started.
     pub(crate) identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
     pub(crate) announcements: Vec<Announcement>,
@@ -332,7 +335,9 @@ impl World {
 
     /// INV-22: the epoch in the heartbeats of a sidecar never falls.
     pub(crate) fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
-        let Some(epoch) = frame.heartbeat().map(|heartbeat| heartbeat.epoch) else { return };
+        let Some(heartbeat) = frame.heartbeat() else { return };
+        self.check_ranks(host, heartbeat);
+        let epoch = heartbeat.epoch;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let before = std::mem::replace(&mut sidecar.heartbeat_epoch, epoch);
         sidecar.heartbeat_seq = frame.seq;
@@ -343,6 +348,7 @@ impl World {
 
     /// INV-36: a sidecar votes for only one candidate in an epoch.
     pub(crate) fn check_vote(&mut self, host: usize, to: NodeId, frame: &Frame) {
+        self.record_reported_rank(host, &frame.message);
         let Message::Vote(vote) = &frame.message else { return };
         let Some(generation) = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.generation)
         else {

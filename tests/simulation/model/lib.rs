@@ -32,6 +32,7 @@ pub mod outages;
 pub mod people;
 mod possible_elections;
 pub mod queries;
+mod ranks;
 pub mod redis;
 mod replication_fence;
 #[path = "../../support/rng.rs"]

@@ -27,6 +27,7 @@ pub struct People {
 impl World {
     /// Gives another volume to a host whose processes have ended. Returns its earlier one.
     pub fn replace_volume(&mut self, host: usize, volume: SimVolume) -> SimVolume {
+        self.forget_reported_rank(host);
         let earlier = std::mem::replace(&mut self.hosts[host].volume, volume);
         self.people.destroyed.extend(&earlier.rescued);
         // An old snapshot claims to have writes that it lacks.
