@@ -1,10 +1,8 @@
 //! Tests of the model itself. Above all, the model of Redis must behave as real servers do
 //! (ELECTION 2): otherwise the other tests would prove nothing about real hives.
 
-use std::path::Path;
-
 use hive_election::{Input, NodeId, RedisAddr};
-use hive_simulation::exceptions::Exception;
+use hive_simulation::fault_model::Boundary;
 use hive_simulation::history::{Dataset, WriteHistory};
 use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Ports, SimDns};
 use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
@@ -336,32 +334,10 @@ fn the_loss_of_a_copy_that_is_back_from_an_import_is_a_violation() {
     assert!(result.as_ref().is_err_and(|it| it.contains("INV-30")), "{result:?}");
 }
 
-fn read_without_line_breaks(path: &Path) -> String {
-    let text = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path:?}: {error}"));
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 #[test]
-fn the_manual_has_the_sentences_of_each_exception() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for exception in Exception::ALL {
-        for (page, sentence) in exception.sentences() {
-            let is_for_users = !page.starts_with("docs/internals/");
-            assert!(is_for_users, "{exception:?}: {page} is not in the user's manual");
-            let text = read_without_line_breaks(&root.join(page));
-            assert!(text.contains(sentence), "{exception:?}: {page} does not say {sentence:?}");
-        }
-    }
-}
-
-#[test]
-fn a_checker_names_each_exception() {
-    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("model").read_dir().unwrap();
-    let code: String = files.map(|file| read_without_line_breaks(&file.unwrap().path())).collect();
-    let uses = code.split("Exception::").skip(1);
-    let names: Vec<_> =
-        uses.filter_map(|it| it.split(|c: char| !c.is_alphabetic()).next()).collect();
-    for exception in Exception::ALL {
-        assert!(names.contains(&format!("{exception:?}").as_str()), "{exception:?} is unused");
+fn the_fault_model_states_each_boundary() {
+    let page = include_str!("../../docs/internals/invariants.md");
+    for name in Boundary::ALL.map(Boundary::as_str) {
+        assert!(page.contains(&format!("| `{name}` |")), "{name} is not explained");
     }
 }

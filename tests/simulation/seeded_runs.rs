@@ -171,7 +171,7 @@ fn survey() {
         kinds.entry(kind).or_default().push(*seed);
     }
     println!("{:?}", stats.status_checks);
-    print!("{}", hive_simulation::exceptions::describe_uses());
+    print!("{}", hive_simulation::fault_model::describe_uses());
     for (kind, seeds) in kinds {
         let examples: Vec<_> = seeds.iter().take(8).collect();
         println!("{kind}: {} seeds, first {examples:?}", seeds.len());

@@ -49,7 +49,7 @@ fn assert_search_passes(name: &str, all: u64) {
     println!(
         "{name}: {seeds} seeds from {first}, {recoveries} states needed no person, steps {steps:?}"
     );
-    print!("{}", hive_simulation::exceptions::describe_uses());
+    print!("{}", hive_simulation::fault_model::describe_uses());
     let report = violations.iter().map(|(kind, seeds)| {
         let (count, examples) = (seeds.len(), &seeds[..seeds.len().min(12)]);
         format!("{kind}: {count} seeds, first {examples:?}\n  {}\n", replay_command(name, seeds[0]))

@@ -9,7 +9,7 @@
 //! | `HIVE_SIM_FIRST_SEED` | the seed with which each plan, each search and `survey` begin; 0 unless it is set |
 //! | `HIVE_SIM_TIMINGS` | the number of seeds for each execution; 12 unless it is set |
 //! | `HIVE_SIM_SEED` | the one seed for `replay` or for an execution |
-//! | `HIVE_SIM_WITHOUT` | an exception of `model/exceptions.rs` that excuses nothing |
+//! | `HIVE_SIM_WITHOUT` | a boundary of `model/fault_model.rs` that excuses nothing |
 //! | `HIVE_SIM_PLAN` | the plan for `replay` and `survey`; see `seeded_runs.rs` |
 //!
 //! `HIVE_SIM_SEED=7 cargo simulate replay -- --nocapture` prints the log of one seeded run.

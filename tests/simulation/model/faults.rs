@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use hive_election::{AdminRequest, RedisAddr, RedisOrder};
 
-use crate::exceptions::Exception;
 use crate::hosts::{ForeignRedis, host_ip};
 use crate::network::{DnsMode, NetworkConditions, PathState, Ports};
 use crate::redis::ReplicaLink;
@@ -566,8 +565,7 @@ impl World {
         let own_hosts = self.own_hosts();
         let other = own_hosts[rng.below(own_hosts.len())];
         self.admin_request(other, AdminRequest::Pause { duration: None });
-        let replicating =
-            self.run_until(Exception::ElectionTime.allows(5 * SEC), World::all_copies_replicate);
+        let replicating = self.run_until(5 * SEC, World::all_copies_replicate);
         if lossless && !replicating && !self.invariants.is_violated() {
             let snapshot = self.describe_hosts();
             self.log(host, || format!("a copy without its master:\n{snapshot}"));
@@ -621,9 +619,7 @@ impl World {
             self.run_for(SEC);
         }
         if self.any_stopping() {
-            let ended = self.run_until(Exception::LastCopyTimeout.allows(90 * SEC), |world| {
-                !world.any_stopping()
-            });
+            let ended = self.run_until(90 * SEC, |world| !world.any_stopping());
             let stuck = self.hosts.iter().position(|machine| {
                 machine.sidecar.as_ref().is_some_and(|sidecar| sidecar.stopping_since.is_some())
             });

@@ -89,7 +89,7 @@ pub struct Host {
     /// The run id of a local Redis whose data may be replaced by less data without a violation. It
     /// is set when this node steps down for a leader with more replicas (ELECTION 5) or one that
     /// more nodes reach (4.11), or when an operator sends the Redis an order or discards its copy.
-    pub(crate) discardable_run: Option<(RunId, crate::exceptions::Exception)>,
+    pub(crate) discardable_run: Option<(RunId, crate::fault_model::Boundary)>,
     /// Since when this node has been leading although its Redis is no longer the master that it
     /// announced (INV-32).
     pub(crate) false_leader_since: Option<Micros>,

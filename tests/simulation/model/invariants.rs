@@ -1,7 +1,7 @@
 //! The checks of the invariants in `docs/internals/invariants.md` that must hold at every moment.
 //! The model calls them when something happens, and they see the true state of all hosts, which no
 //! node does. What must hold at the end of a run is checked in [`crate::seeded_run`], and what the
-//! checks tolerate is listed in [`crate::exceptions`].
+//! checks tolerate is in [`crate::fault_model`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use hive_election::{
     RedisAddr, RedisOrder, Route, RunId, Term,
 };
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
 use crate::ranks::Ranks;
 use crate::redis::{FullSync, ReplicaLink, dataset_bytes};
@@ -22,17 +22,17 @@ use crate::world::{MS, Micros, ProcessId, SEC, SimEvent, World, host_name};
 const STABLE_PERIOD: Micros = 1_500 * MS;
 
 /// How long two masters may accept clients among nodes that all reach each other (INV-24).
-const MAX_SPLIT_BRAIN: Micros = Exception::RecentFault.allows(STABLE_PERIOD);
+const MAX_SPLIT_BRAIN: Micros = STABLE_PERIOD;
 
 /// How long a leader may take to notice that its Redis is no longer its master (INV-32).
-const MAX_DETECTION_TIME: Micros = Exception::RecentFault.allows(STABLE_PERIOD);
+const MAX_DETECTION_TIME: Micros = STABLE_PERIOD;
 
 /// How long clients may be held (INV-39): one second, plus a margin for a late event loop and for
 /// the interval of the periodic checks.
-const MAX_HOLD: Micros = Exception::ClientsWait.allows(1_400 * MS);
+const MAX_HOLD: Micros = 1_400 * MS;
 
 /// How long the answer to an operator's request may take (INV-41).
-const ADMIN_REQUEST_TIMEOUT: Micros = Exception::ElectionTime.allows(10 * SEC + 300 * MS);
+const ADMIN_REQUEST_TIMEOUT: Micros = 10 * SEC + 300 * MS;
 
 /// A promotion within this time of a leadership transfer counts as part of that switchover.
 const TRANSFER_WINDOW: Micros = 3 * SEC;
@@ -65,6 +65,8 @@ pub struct Invariants {
     pub has_wrong_election: bool,
     /// How many full syncs have begun.
     pub full_syncs: u64,
+    /// How long the loads of all full syncs take together.
+    pub(crate) load_time: Micros,
     /// How often each host has probed each Redis address.
     pub probes: BTreeMap<(usize, RedisAddr), u64>,
     /// The requests of operators. The token of a request is its index plus one.
@@ -78,6 +80,8 @@ pub struct Invariants {
     pub transfers: Vec<SentTransfer>,
     newest_leadership: NewestLeadership,
     pub(crate) ranks: Ranks,
+    /// When a person last changed the role of the Redis of each host.
+    pub(crate) orders_by_hand: BTreeMap<usize, Micros>,
     /// The address and incarnation of every sidecar that was ever started.
     pub(crate) identities: BTreeMap<ProcessId, (NodeId, Incarnation)>,
     pub(crate) announcements: Vec<Announcement>,
@@ -206,7 +210,7 @@ impl World {
             return;
         }
         if is_among(&BROKEN_BY_FOREIGN_MASTER)
-            && self.excuses(Exception::StrangerAdopted, self.has_foreign_master())
+            && self.excuses(Boundary::NoFence, self.has_foreign_master())
         {
             return;
         }
@@ -225,7 +229,7 @@ impl World {
     }
 
     /// Lets the running Redis of this host lose its data, for this reason.
-    pub(crate) fn allow_discarding(&mut self, host: usize, reason: Exception) {
+    pub(crate) fn allow_discarding(&mut self, host: usize, reason: Boundary) {
         self.hosts[host].discardable_run = Some((self.hosts[host].redis.run_id, reason));
     }
 
@@ -234,15 +238,14 @@ impl World {
         let (machine, abandoned) = (&self.hosts[host], &self.invariants.abandoned_loads);
         let reason = machine.discardable_run.filter(|(run, _)| *run == machine.redis.run_id);
         reason.is_some_and(|(_, reason)| self.excuses(reason, true))
-            || self.excuses(Exception::AbandonedLoad, abandoned.contains(&host))
+            || self.excuses(Boundary::DiscardedByPerson, abandoned.contains(&host))
     }
 
     /// Whether two nodes may lack each other's state, because they are apart, or were a moment ago.
     #[track_caller]
     fn excuses_ignorance(&self, a: usize, b: usize) -> bool {
-        self.excuses(Exception::Partition, !self.net.can_reach_peer(a, b))
-            || self
-                .excuses(Exception::RecentFault, self.net.had_fault(self.now, a, b, STABLE_PERIOD))
+        self.excuses(Boundary::Partition, !self.net.can_reach_peer(a, b))
+            || self.excuses(Boundary::Settling, self.net.had_fault(self.now, a, b, STABLE_PERIOD))
     }
 
     /// Runs five times a second, and checks the states that are only allowed for a limited time.
@@ -311,10 +314,9 @@ impl World {
                 self.config.quorum > 1 || peers.iter().any(|it| it.node == self.node_id(entry.host))
             };
             let is_unknown = || {
-                self.excuses(Exception::ForgottenEpoch, has_ended)
-                    || self.excuses(Exception::SilentNode, !self.is_awake(entry.host))
+                self.excuses(Boundary::FailedProcess, has_ended || !self.is_awake(entry.host))
                     || self.excuses_ignorance(entry.host, host)
-                    || self.excuses(Exception::UnknownPeer, entry.run_id == run && !knows_other())
+                    || self.excuses(Boundary::Partition, entry.run_id == run && !knows_other())
             };
             entry.epoch == epoch && if same { entry.run_id != run } else { !is_unknown() }
         });
@@ -394,7 +396,7 @@ impl World {
                     leadership.master.addr == addr
                         && (!redis.is_master() || redis.run_id != leadership.master.run_id)
                 })
-                && !self.excuses(Exception::HungRedis, redis.frozen)
+                && !self.excuses(Boundary::FailedProcess, redis.frozen || redis.is_busy(self.now))
         });
         let since = &mut self.hosts[host].false_leader_since;
         if !invalid {
@@ -427,18 +429,11 @@ impl World {
             }
             match kind {
                 EventKind::SteppedDown {
-                    cause: cause @ (Cause::SplitBrain | Cause::BetterReach),
+                    cause: Cause::SplitBrain | Cause::BetterReach,
                     lost_bytes,
                 } => {
                     sidecar.reported_lost_bytes = lost_bytes;
-                    self.allow_discarding(
-                        host,
-                        if cause == Cause::SplitBrain {
-                            Exception::SplitBrain
-                        } else {
-                            Exception::CutOffMaster
-                        },
-                    );
+                    self.allow_discarding(host, Boundary::UnconfirmedWrites);
                     self.invariants.discarded.push(data);
                 }
                 EventKind::SwitchoverStep => sidecar.switchover_steps.push(reason),
@@ -525,9 +520,10 @@ impl World {
             && !is_stored
             && has_copy
             && !self.excuses_ignorance(host, other)
-            && !self.excuses(Exception::HungRedis, redis.frozen)
-            && !self.excuses(Exception::SilentNode, !self.is_awake(other) && !machine.listed)
-            && !self.excuses(Exception::LateVote, machine.throttled && !machine.listed)
+            && !self.excuses(
+                Boundary::FailedProcess,
+                redis.frozen || (!machine.listed && (!self.is_awake(other) || machine.throttled)),
+            )
         {
             return self.record_violation("INV-25", host, || {
                 format!("promoted while empty, but {host_name} has a copy")
@@ -540,13 +536,13 @@ impl World {
             && self.history.acked_missing_from(redis.data, winner.data) > 0
             && self.ranks_first(other, (self.term_of(winner.data), winner.offset))
             && !self.excuses_missing_vote(host, other)
-            && !self.excuses(Exception::HungRedis, redis.frozen)
+            && !self.excuses(Boundary::FailedProcess, redis.frozen)
             && !self.excuses(
-                Exception::CopyWithoutQuorum,
+                Boundary::UnconfirmedWrites,
                 !self.reaches_quorum(other) && self.config.sync_replicas == 0,
             )
-            && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(other, winner.offset))
-            && !self.excuses(Exception::CutOffMaster, !self.net.is_stable(self.now, host, other, 0))
+            && !self.excuses(Boundary::FirstRelease, self.loses_by_offset(other, winner.offset))
+            && !self.excuses(Boundary::UnconfirmedWrites, !self.net.is_stable(self.now, host, other, 0))
             // A switchover compares only the copies that the old leader reaches.
             && !predecessor.is_some_and(|old| self.excuses_ignorance(old, other))
         {
@@ -566,7 +562,8 @@ impl World {
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
         if let Some(master) = master.filter(|it| self.hosts[*it].redis.alive && predecessor.is_none())
             && !self.excuses_missing_vote(host, other)
-            // That node may also reach another side of a split brain, and use its master.
+            && !self.excuses_order_by_hand(master)
+// That node may also reach another side of a split brain, and use its master.
             && !(self.config.quorum < 2 && self.net.is_stable(self.now, other, master, 0) && self.excuses_ignorance(host, master))
         {
             self.record_violation("INV-31", host, || {
@@ -580,8 +577,7 @@ impl World {
     fn excuses_missing_vote(&self, winner: usize, other: usize) -> bool {
         let voter = &self.hosts[other];
         let is_late = voter.drops_votes || voter.throttled || self.hosts[winner].throttled;
-        self.excuses(Exception::SilentNode, !self.is_awake(other))
-            || self.excuses(Exception::LateVote, is_late)
+        self.excuses(Boundary::FailedProcess, !self.is_awake(other) || is_late)
             || self.excuses_ignorance(winner, other)
     }
 
@@ -637,7 +633,7 @@ impl World {
         let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[old].redis.data);
         let missing = self.history.acked_missing_from(other_data, own_data);
         if missing > 0
-            && !self.excuses(Exception::ReplacedOnPurpose, self.replaces(own_data, other_data))
+            && !self.excuses(Boundary::DiscardedByPerson, self.replaces(own_data, other_data))
         {
             let host_name = host_name(old);
             self.record_violation("INV-37", host, || {
@@ -705,10 +701,9 @@ impl World {
         if self.hosts[source].foreign.is_some() {
             let is_unguarded =
                 !self.is_awake(host) || self.net.had_fault(self.now, host, host, STABLE_PERIOD);
-            if self.excuses(
-                Exception::StrangerCopied,
-                is_unguarded && !self.hosts[host].redis.has_fenced_link,
-            ) {
+            if self
+                .excuses(Boundary::NoFence, is_unguarded && !self.hosts[host].redis.has_fenced_link)
+            {
                 self.invariants.copied_strangers.insert(source);
             } else {
                 self.record_violation("INV-27", host, || "copies a foreign Redis".into());
@@ -726,7 +721,7 @@ impl World {
         let lost = self.history.acked_missing_from(own_data, other_data);
         if !redis.is_complete()
             || lost == 0
-            || self.excuses(Exception::ReplacedOnPurpose, self.replaces(other_data, own_data))
+            || self.excuses(Boundary::DiscardedByPerson, self.replaces(other_data, own_data))
         {
             return;
         }
@@ -734,7 +729,7 @@ impl World {
             let is_excused = self.excuses_lost_restore(host, other_data)
                 || self.excuses_unguarded_sync(host)
                 || self.excuses(
-                    Exception::RestoredCopyLost,
+                    Boundary::UnconfirmedWrites,
                     was_unguarded && self.config.sync_replicas == 0,
                 );
             (!is_excused).then_some("INV-48")
@@ -742,10 +737,10 @@ impl World {
             let unreplicated = self.term_of(own_data).epoch == Epoch(0) && other_data.keys() > 0;
             let is_younger = self.history.lineage(other_data) < self.history.lineage(own_data);
             let is_wrong = data_size(other_data) < data_size(own_data)
-                && !self.excuses(Exception::TentativeLineage, unreplicated && is_younger)
+                && !self.excuses(Boundary::UnconfirmedWrites, unreplicated && is_younger)
                 && !self.excuses_discarding(host)
                 && !self.excuses_unguarded_sync(host)
-                && !self.excuses(Exception::StrangerAdopted, self.is_strangers_data(other_data));
+                && !self.excuses(Boundary::NoFence, self.is_strangers_data(other_data));
             is_wrong.then_some("INV-26")
         } else {
             self.discards_better_copy(host, sync).then_some("INV-30")
@@ -768,11 +763,13 @@ impl World {
         // Without a quorum, each side of a split brain may restore data, and one of them must lose.
         let is_apart = self.config.quorum <= 1 && self.is_loaded_apart(data, earlier);
         let has_old_version = self.hosts.iter().any(|it| it.old_version && it.sidecar.is_some());
-        self.excuses(Exception::UnfinishedOperation, !self.is_reported_as_restored(data))
-            || self
-                .excuses(Exception::AbandonedLoad, self.invariants.abandoned_loads.contains(&host))
-            || self.excuses(Exception::SplitBrain, is_apart)
-            || self.excuses(Exception::RankedByOffset, has_old_version)
+        self.excuses(Boundary::DiscardedByPerson, !self.is_reported_as_restored(data))
+            || self.excuses(
+                Boundary::DiscardedByPerson,
+                self.invariants.abandoned_loads.contains(&host),
+            )
+            || self.excuses(Boundary::UnconfirmedWrites, is_apart)
+            || self.excuses(Boundary::FirstRelease, has_old_version)
     }
 
     /// A Redis asks for a full sync by itself while its sidecar cannot act, or has just not answered it.
@@ -780,7 +777,7 @@ impl World {
         let busy_until = self.hosts[host].redis.busy_until;
         let was_busy = busy_until > 0 && self.now < busy_until + STABLE_PERIOD;
         let is_plain = !self.hosts[host].redis.has_fenced_link;
-        self.excuses(Exception::UnguardedFullSync, is_plain && (!self.is_awake(host) || was_busy))
+        self.excuses(Boundary::NoFence, is_plain && (!self.is_awake(host) || was_busy))
     }
 
     /// Whether this full sync replaces a copy that ranks before the master's, without an excuse.
@@ -801,11 +798,11 @@ impl World {
         };
         self.ranks_first(host, (term, sync.offset))
             && !self.excuses_discarding(host)
-            && !self.excuses(Exception::RankedByOffset, self.loses_by_offset(host, sync.offset))
+            && !self.excuses(Boundary::FirstRelease, self.loses_by_offset(host, sync.offset))
             && !self.excuses_unguarded_sync(host)
-            && !self.excuses(Exception::SplitBrain, is_on_losing_side)
+            && !self.excuses(Boundary::UnconfirmedWrites, is_on_losing_side)
             && !self.excuses(
-                Exception::StartedFromFile,
+                Boundary::UnconfirmedWrites,
                 self.invariants.promoted_files.iter().any(is_continued),
             )
     }
@@ -852,11 +849,13 @@ impl World {
             && machine.discardable_run.is_some_and(|(run, _)| run == redis.run_id);
         let has_failed = self.is_reported_as_not_restored(own_data);
         let loses_to = |data: &Dataset| match self.replaces(own_data, *data) {
-            true => self.excuses(Exception::UnfinishedOperation, has_failed),
+            true => self.excuses(Boundary::DiscardedByPerson, has_failed),
             false => {
-                self.excuses(Exception::ReplacedOnPurpose, self.replaces(*data, own_data))
-                    || self
-                        .excuses(Exception::LargerLineage, data_size(*data) > data_size(own_data))
+                self.excuses(Boundary::DiscardedByPerson, self.replaces(*data, own_data))
+                    || self.excuses(
+                        Boundary::UnconfirmedWrites,
+                        data_size(*data) > data_size(own_data),
+                    )
             }
         };
         // The size of another data set changes with every write, so its last report counts too.
@@ -877,11 +876,11 @@ impl World {
                 && machine.foreign.is_none();
             lost && self.net.had_fault(self.now, host, at, PEER_DETECTION_TIME)
         });
-        let is_excused = self.excuses(Exception::LastCopyTimeout, waited && !is_being_copied)
-            || self.excuses(Exception::SplitBrain, has_lost)
+        let is_excused = self.excuses(Boundary::LostCopies, waited && !is_being_copied)
+            || self.excuses(Boundary::UnconfirmedWrites, has_lost)
             || copies.iter().any(loses_to)
-            || self.excuses(Exception::RecentFault, just_died)
-            || self.excuses(Exception::LargerLineage, knows_larger);
+            || self.excuses(Boundary::Settling, just_died)
+            || self.excuses(Boundary::UnconfirmedWrites, knows_larger);
         if !is_excused {
             let keys = own_data.keys();
             self.record_violation("INV-42", host, || {
@@ -959,7 +958,11 @@ impl World {
             redis.any(|redis| redis.run_id == run_id && redis.is_master()).then_some(run_id)
         };
         let Some(run) = open(host) else { return };
-        let other = (0..self.hosts.len()).find(|at| open(*at).is_some_and(|other| other != run));
+        let is_by_hand =
+            |run| self.host_of_run(run).is_some_and(|it| self.excuses_order_by_hand(it));
+        let other = (0..self.hosts.len()).find(|at| {
+            open(*at).is_some_and(|other| other != run && !is_by_hand(run) && !is_by_hand(other))
+        });
         if let Some(other) = other {
             let host_name = host_name(other);
             self.record_violation("INV-40", host, || {
@@ -984,7 +987,7 @@ impl World {
             routes.iter().any(|(b, other)| {
                 a < b
                     && run != other
-                    && !self.excuses(Exception::Partition, !self.fully_connected(*a, *b))
+                    && !self.excuses(Boundary::Partition, !self.fully_connected(*a, *b))
             })
         });
         if !split_brain {
@@ -1029,9 +1032,8 @@ impl World {
             |at: usize| self.replaces(self.data(at), self.history.dataset_after(write));
         // If the newer master has ended meanwhile, its successor will be one of the other copies.
         let is_kept = master.map_or_else(|| (0..self.hosts.len()).any(held), held);
-        if self.excuses(Exception::LateReply, may_be_late && is_kept)
-            || self
-                .excuses(Exception::ReplacedOnPurpose, ordered && master.is_some_and(is_replaced))
+        if (may_be_late && is_kept)
+            || self.excuses(Boundary::DiscardedByPerson, ordered && master.is_some_and(is_replaced))
         {
             return;
         }
@@ -1053,7 +1055,7 @@ impl World {
         let Some(known) = known else { return };
         let known_data = self.history.dataset_after(known);
         if !self.history.is_prefix(known_data, read_data)
-            && !self.excuses(Exception::ReplacedOnPurpose, self.replaces(read_data, known_data))
+            && !self.excuses(Boundary::DiscardedByPerson, self.replaces(read_data, known_data))
         {
             self.record_violation("INV-47", host, || {
                 format!("a read sees write {write} of {run_id:?}, but not write {known}")
@@ -1140,8 +1142,9 @@ impl World {
             let held_for = sidecar.held_since.map_or(0, |(_, since)| now - since);
             let longest = if lost { 2 * MAX_HOLD } else { MAX_HOLD };
             if held_for > MAX_HOLD
-                && !self.excuses(Exception::ClientsWait, held_for <= longest)
-                && !self.excuses(Exception::CpuLimit, throttled && held_for <= longest + 400 * MS)
+                && !self.excuses(Boundary::Settling, held_for <= longest)
+                && !self
+                    .excuses(Boundary::FailedProcess, throttled && held_for <= longest + 400 * MS)
             {
                 self.record_violation("INV-39", host, || {
                     "clients are held for longer than a second".into()
@@ -1187,9 +1190,7 @@ impl World {
         match self.hosts[host].sidecar.as_ref().filter(|sidecar| sidecar.generation == generation) {
             None => request.abandoned = true,
             Some(sidecar) if sidecar.frozen => request.since += 200 * MS,
-            Some(_) if self.hosts[host].throttled => {
-                request.since += Exception::CpuLimit.allows(200 * MS)
-            }
+            Some(_) if self.hosts[host].throttled => request.since += 200 * MS,
             Some(_) if now - request.since > ADMIN_REQUEST_TIMEOUT => {
                 request.abandoned = true;
                 self.record_violation("INV-41", host, || {

@@ -1,13 +1,11 @@
 //! Faults of one node that do not end. The other nodes must accept writes again while such a fault
 //! lasts (INV-51).
 
-use crate::exceptions::Exception;
 use crate::network::{PathState, Ports};
 use crate::world::{MS, Micros, SEC, World, host_name};
 
 /// How long writes may be down: `--redis-timeout` and three seconds.
-pub(crate) const MAX_OUTAGE: Micros =
-    Exception::HungRedis.allows(7 * SEC) + Exception::ElectionTime.allows(3 * SEC);
+pub(crate) const MAX_OUTAGE: Micros = 7 * SEC + 3 * SEC;
 
 /// Within this time every client sends a write and gets the reply.
 const WRITE_WINDOW: Micros = 400 * MS;

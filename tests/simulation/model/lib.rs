@@ -16,7 +16,7 @@
 //! keep both.
 
 pub mod clients;
-pub mod exceptions;
+pub mod fault_model;
 pub mod faults;
 pub mod history;
 pub mod hosts;

@@ -27,7 +27,7 @@ use hive_operations::standby::{self, ImportState, Importer};
 use hive_operations::watcher::{WatchedServers, Watcher};
 use hive_operations::{Event, Node, Refusal};
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
 use crate::hosts::REDIS_PORT;
 use crate::redis::{FullSync, ReplicaLink, SimRedis};
@@ -485,7 +485,7 @@ impl World {
         let lost = self.operations.backups.iter().filter(|(owner, _)| !hosts.contains(owner));
         let files: Vec<BackupFile> = lost.flat_map(|(_, files)| files.clone()).collect();
         if let Some(host) = hosts.first()
-            && self.excuses(Exception::BackupAwaited, !files.is_empty())
+            && self.excuses(Boundary::NeedsPerson, !files.is_empty())
         {
             self.operations.backups.entry(*host).or_default().extend(files);
         }
@@ -507,7 +507,7 @@ impl World {
             redis.follows_loader() || redis.metadata.is_some_and(|it| it.is_abandoned)
         };
         if let [host] = servers[..]
-            && self.excuses(Exception::UnfinishedLoad, is_abandoned(&self.hosts[host].redis))
+            && self.excuses(Boundary::NeedsPerson, is_abandoned(&self.hosts[host].redis))
         {
             self.crash_redis(host);
             self.start_redis(host);
@@ -587,7 +587,7 @@ impl World {
         let promoted_after = self.replacement(data).and_then(|(_, it)| it.promoted_after);
         let is_replaced = |write: &WriteId| {
             let is_earlier = self.replaces(data, self.history.dataset_after(*write));
-            self.excuses(Exception::ReplacedOnPurpose, Some(*write) < promoted_after && is_earlier)
+            self.excuses(Boundary::DiscardedByPerson, Some(*write) < promoted_after && is_earlier)
         };
         self.history.lost_writes(data).filter(|write| !is_replaced(write)).collect()
     }
@@ -603,17 +603,17 @@ impl World {
                 && !self.history.is_prefix(old, data)
                 && last.is_some_and(|it| {
                     !it.has_failed()
-                        && !self.excuses(Exception::ForcedCutover, it.0.borrow().is_forced)
+                        && !self.excuses(Boundary::DiscardedByPerson, it.0.borrow().is_forced)
                 })
         });
-        let gave_up_writes = || self.excuses(Exception::StartWithout, self.people.gave_up_writes);
+        let gave_up_writes =
+            || self.excuses(Boundary::DiscardedByPerson, self.people.gave_up_writes);
         let later = &self.operations.replacements[number..];
-        let is_unguarded =
-            || self.excuses(Exception::UnguardedFullSync, self.invariants.has_unguarded_load);
+        let is_unguarded = || self.excuses(Boundary::NoFence, self.invariants.has_unguarded_load);
         let error = if lacks_old_writes && !is_unguarded() {
             "the hive has imported data that lacks writes of the old server"
         } else if later.iter().any(|it| it.operation.has_succeeded())
-            && !self.excuses(Exception::RestoredCopyLost, self.config.sync_replicas == 0)
+            && !self.excuses(Boundary::UnconfirmedWrites, self.config.sync_replicas == 0)
             && !gave_up_writes()
         {
             "the hive lacks the data of an operation that succeeded"

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use hive_election::AdminResult;
 use hive_status::problem::{Code, Problem};
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
 use crate::lasting_faults::MAX_OUTAGE;
 use crate::lasting_states::{Case, Mode};
@@ -22,10 +22,10 @@ use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, World, host_name};
 
 /// A load, a full sync and the rewrite that follows it, unless the Redis is a slow one.
-const FULL_SYNC: Micros = Exception::FullSyncTime.allows(2 * SEC);
+const FULL_SYNC: Micros = 2 * SEC;
 
 /// `--bootstrap-timeout`
-const BOOTSTRAP: Micros = Exception::EmptyNodesWait.allows(10 * SEC);
+const BOOTSTRAP: Micros = 10 * SEC;
 
 /// Writes must also work after this time, in which the timers for unusable nodes have expired.
 const HOLD: Micros = 12 * SEC;
@@ -134,13 +134,13 @@ impl Oracle {
         self.observe();
         let (world, destroyed) = (&self.world, self.writes_only_in(&copies, &self.copies()));
         let is_too_many = self.without_data.len() > world.config.sync_replicas as usize;
-        let exception = match self.mode {
-            Mode::Available => Exception::LastWritesInCrash,
-            Mode::Durable | Mode::Persistent => Exception::TooManyLostCopies,
+        let boundary = match self.mode {
+            Mode::Available => Boundary::UnconfirmedWrites,
+            Mode::Durable | Mode::Persistent => Boundary::LostCopies,
         };
         if !destroyed.is_empty()
-            && (world.excuses(exception, is_too_many)
-                || world.excuses(Exception::PreferredMode, world.config.sync_preferred))
+            && (world.excuses(boundary, is_too_many)
+                || world.excuses(Boundary::UnconfirmedWrites, world.config.sync_preferred))
         {
             self.excused.extend(destroyed);
         }
@@ -180,8 +180,8 @@ impl Oracle {
                     || (self.has_started_empty && !theirs.is_empty() && other != master);
                 if is_other_data
                     && world.hosts[other].redis.alive
-                    && (world.excuses(Exception::SplitBrain, world.is_master(other))
-                        || world.excuses(Exception::LastWritesInCrash, is_left_out))
+                    && (world.excuses(Boundary::UnconfirmedWrites, world.is_master(other))
+                        || world.excuses(Boundary::UnconfirmedWrites, is_left_out))
                 {
                     let only_one_side = [
                         self.writes_only_in(&[ours], &[theirs]),
@@ -225,7 +225,7 @@ impl Oracle {
             let rescued = volume.rescued.iter().rev().take(RESCUED_COPIES);
             // Without its sidecar, only a right election protects a Redis.
             let is_unguarded = self.has_planted_fault && !volume.unguarded.is_empty();
-            if self.world.excuses(Exception::UnguardedVolume, is_unguarded) {
+            if self.world.excuses(Boundary::NoFence, is_unguarded) {
                 copies.extend(&volume.unguarded);
             }
             copies.extend(rescued.chain(&volume.kept).chain([&volume.files]));
@@ -254,7 +254,7 @@ impl Oracle {
             && self.world.is_unguarded(host)
             && described.is_some_and(|it| it != redis.replid && it != redis.replid2);
         is_volume_lost
-            || self.world.excuses(Exception::UnguardedFullSync, has_other_copy)
+            || self.world.excuses(Boundary::NoFence, has_other_copy)
             || self.world.has_flushed(host)
             || (!volume_counts && self.memory(host).is_none())
     }
@@ -344,11 +344,10 @@ impl Oracle {
                 && others().all(|it| !world.history.is_prefix(redis.data, world.data(*it)));
             let has_failed_disk = world.is_master(*host) && self.has_disk_fault(*host);
             let is_beside_cut = !is_cut_off(host) && others().any(is_cut_off);
-            world.excuses(Exception::FailedDiskBesideCutLink, has_failed_disk && is_cut_off(host))
-                || world
-                    .excuses(Exception::FormerMasterBesideCutLink, has_own_writes && is_beside_cut)
+            world.excuses(Boundary::NeedsPerson, has_failed_disk && is_cut_off(host))
+                || world.excuses(Boundary::NeedsPerson, has_own_writes && is_beside_cut)
         };
-        world.excuses(Exception::TwoDataSets, self.has_two_data_sets())
+        world.excuses(Boundary::NeedsPerson, self.has_two_data_sets())
             || members.iter().filter(|host| world.is_awake(**host)).any(waits_for_link)
     }
 
@@ -369,7 +368,7 @@ impl Oracle {
         match self.mode {
             _ if with_data == 0 => {
                 let is_partial = group.len() < self.world.hosts.len();
-                !self.world.excuses(Exception::EmptyNodesWait, is_partial)
+                !self.world.excuses(Boundary::FailedProcess, is_partial)
             }
             // "The last node that is left still serves."
             Mode::Available => true,
@@ -410,7 +409,7 @@ impl Oracle {
     fn await_write(&mut self, group: Option<&[usize]>, timeout: Micros) -> bool {
         let (since, hosts) = (self.world.now + INTERVAL, 0..self.world.hosts.len());
         let is_whole = hosts.clone().all(|one| hosts.clone().all(|it| self.is_linked(one, it)));
-        let group = group.filter(|_| !self.world.excuses(Exception::CutOffFromMaster, !is_whole));
+        let group = group.filter(|_| !self.world.excuses(Boundary::Partition, !is_whole));
         self.run_until(timeout, |world| {
             let has_written = |host: usize| world.hosts[host].last_ack_at > since;
             match group {
@@ -432,7 +431,12 @@ impl Oracle {
                 false => rng.between(DETECTION, HOLD),
             };
             self.world.log(0, || format!("==== enough: {group:?}, within {} s", timeout / SEC));
-            let writes = self.await_write(group.as_deref(), timeout);
+            let loaded_before = self.world.invariants.load_time;
+            // A change of the master may make a replica load once more than the budget expects.
+            let writes = self.await_write(group.as_deref(), timeout) || {
+                let loading = self.world.invariants.load_time - loaded_before;
+                group.is_some() && self.await_write(group.as_deref(), loading)
+            };
             self.check_data(None)?;
             let has_waited = std::mem::take(&mut is_patient);
             if std::mem::replace(&mut has_written, writes) && writes {
@@ -627,7 +631,7 @@ impl Oracle {
             return Err(format!("start-without loses more than status said: {count}, {warning}"));
         }
         self.excused
-            .extend(lost.iter().filter(|_| self.world.excuses(Exception::StartWithout, true)));
+            .extend(lost.iter().filter(|_| self.world.excuses(Boundary::DiscardedByPerson, true)));
         // The hive has continued without their data, and the other copies count only in its new epoch.
         self.without_data.extend(self.data_members());
         self.has_started_empty |= kept.is_none();
@@ -664,7 +668,7 @@ impl Oracle {
         };
         let writes: Vec<WriteId> = (0..history.next_write()).filter(is_discarded).collect();
         self.erased.extend(
-            writes.iter().filter(|_| self.world.excuses(Exception::NoRoomForRescue, is_full)),
+            writes.iter().filter(|_| self.world.excuses(Boundary::DiscardedByPerson, is_full)),
         );
         self.excused.extend(writes);
         self.without_data.extend(discarded);

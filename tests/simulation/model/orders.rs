@@ -364,7 +364,8 @@ impl World {
         self.log(host, || format!("an operator sends {order:?}"));
         // If this Redis loses its data because of the order, the checks must not blame the
         // election.
-        self.allow_discarding(host, crate::exceptions::Exception::OrderByHand);
+        self.allow_discarding(host, crate::fault_model::Boundary::OrderByHand);
+        self.invariants.orders_by_hand.insert(host, self.now);
         let _ = self.apply_order(host, order);
         self.notify_redis_change(host, 20 * MS);
     }

@@ -3,16 +3,15 @@
 
 use hive_election::Epoch;
 
-use crate::exceptions::Exception;
 use crate::faults::Fault;
 use crate::rng::Rng;
 use crate::world::{MS, Micros, SEC, World};
 
 /// How long a quorum of volumes waits for the other members.
-pub const VOLUME_WAIT: Micros = Exception::VolumeWait.allows(30 * SEC);
+pub const VOLUME_WAIT: Micros = 30 * SEC;
 
 /// Loading, an election, a full sync and its rewrite, with the slowest timings of a seeded run.
-const RECOVERY_TIMEOUT: Micros = Exception::FullSyncTime.allows(15 * SEC);
+const RECOVERY_TIMEOUT: Micros = 15 * SEC;
 
 /// Steps.
 impl World {

@@ -6,7 +6,7 @@ use hive_election::{
     WriteLevel,
 };
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::faults::Fault;
 use crate::history::Dataset;
 use crate::rng::Rng;
@@ -59,7 +59,7 @@ impl World {
         let names = named.iter().map(|other| host_name(*other).to_owned()).collect();
         let token = self.admin_request(host, AdminRequest::StartWithout(names));
         for other in named {
-            self.allow_discarding(*other, Exception::StartWithout);
+            self.allow_discarding(*other, Boundary::DiscardedByPerson);
         }
         self.run_until(10 * SEC, |w| w.admin_result(token).is_some());
         let text = self.invariants.admin_requests[token as usize - 1].text.clone();
@@ -87,7 +87,7 @@ impl World {
             if !foreign.is_empty()
                 && self.run_until(4 * SEC, |w| asks(w).is_some() || w.copies_equal())
                 && let Some(host) = asks(self)
-                && self.excuses(Exception::TwoDataSets, true)
+                && self.excuses(Boundary::NeedsPerson, true)
             {
                 self.start_without(host, &foreign);
                 self.run_for(SEC);
@@ -108,7 +108,7 @@ impl World {
             sidecars.any(|it| it.election.status().wait_reason.text.contains("all but the newest"))
         };
         if self.run_until(10 * SEC, |w| asks(w) || w.agreed_leader().is_some())
-            && self.excuses(Exception::VolumesWithoutRecord, asks(self))
+            && self.excuses(Boundary::NeedsPerson, asks(self))
         {
             // A node that has just started takes the others for missing, and refuses.
             self.run_for(3 * SEC);
@@ -130,7 +130,7 @@ impl World {
         missing.retain(|write| {
             let data = self.history.dataset_after(*write);
             let is_named = named.iter().any(|copy| self.history.is_prefix(data, *copy));
-            !self.excuses(Exception::StartWithout, is_named)
+            !self.excuses(Boundary::DiscardedByPerson, is_named)
         });
         if !missing.is_empty() {
             self.record_violation("INV-54", 0, || format!("{} writes are erased", missing.len()));

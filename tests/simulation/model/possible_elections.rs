@@ -5,7 +5,7 @@
 
 use hive_election::{DataCopy, Election, copy_state};
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::history::WriteId;
 use crate::hosts::Host;
 use crate::volumes::Fsync;
@@ -25,7 +25,7 @@ impl World {
     pub(crate) fn check_possible_elections(&mut self) {
         let Some(write) = self.protected_write else { return };
         let is_beyond_limit = self.members_without_memory() > self.config.sync_replicas as usize;
-        if self.excuses(Exception::TooManyLostCopies, is_beyond_limit) {
+        if self.excuses(Boundary::LostCopies, is_beyond_limit) {
             self.protected_write = None;
         } else if let Some((winner, voters)) = self.election_without(write) {
             for host in 0..self.hosts.len() {

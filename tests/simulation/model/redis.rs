@@ -599,6 +599,7 @@ impl World {
             return self.fail_full_sync(host, "flushes, and cannot read the file");
         }
         let until = self.now + self.draw_load_time(host);
+        self.invariants.load_time += until - self.now;
         let generation = self.hosts[host].redis.generation;
         let load = FullSync { started_at: self.now, ends_at: until, ..sync };
         self.begin_rewrite(host, sync, until);

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hive_election::Ablation;
 
-use crate::exceptions::Exception;
 use crate::faults::{Fault, FaultMix};
 use crate::lasting_faults::LastingFault;
 use crate::network::NetworkConditions;
@@ -17,7 +16,7 @@ use crate::volumes::Fsync;
 use crate::world::{MS, Micros, SEC, SimConfig, World};
 
 /// How long the nodes may take to agree on a leader after the faults have ended (INV-34).
-const CONVERGENCE_TIMEOUT: Micros = Exception::ElectionTime.allows(15 * SEC);
+const CONVERGENCE_TIMEOUT: Micros = 15 * SEC;
 
 /// One in this many runs ends with a lasting fault, which makes a run half as long again. The number
 /// is odd, because the parity of a seed selects other things.
@@ -339,8 +338,7 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
         world.strike_sound_hive(&mut rng);
     }
     // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
-    let timeout = CONVERGENCE_TIMEOUT
-        + Exception::EmptyNodesWait.allows(10 * SEC) * u64::from(!world.has_any_copy());
+    let timeout = CONVERGENCE_TIMEOUT + 10 * SEC * u64::from(!world.has_any_copy());
     let may_lose = !(plan.lossless || plan.sync) || world.people.gave_up_writes;
     let mut outcome = world.audit(timeout);
     if !may_lose && outcome.lost > 0 {
@@ -506,7 +504,7 @@ impl World {
         }
         let took = self.now - started;
         self.stop_writers();
-        if !self.run_until(Exception::FullSyncTime.allows(4 * SEC), World::copies_equal) {
+        if !self.run_until(4 * SEC, World::copies_equal) {
             if !self.invariants.is_violated() {
                 let snapshot = self.describe_hosts();
                 self.log(0, || format!("different copies:\n{snapshot}"));

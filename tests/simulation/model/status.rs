@@ -2,7 +2,7 @@
 //! (INV-55), and that a node may stop if any node reports no obstacle for it (INV-56).
 //!
 //! A node learns of a fault only by a timeout. So a status may be false until the faults in force
-//! have stayed the same for as long as that timeout takes.
+//! have stayed the same for the settling time.
 
 use std::ops::AddAssign;
 
@@ -12,7 +12,7 @@ use hive_election::{
 use hive_status::hive_problems::{HiveRequirements, HiveSettings};
 use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::network::{PathState, Ports};
 use crate::redis::{MAX_REPLICA_LAG, ReplicaLink};
 use crate::rng::Rng;
@@ -27,16 +27,16 @@ const ROUND: Micros = 200 * MS;
 const REPORT_DELAY: Micros = 3 * ROUND;
 
 /// The status reports replies that wait for `--sync-replicas` only after this time.
-const CONFIRMATION_TIMEOUT: Micros = Exception::AwaitedConfirmation.allows(2 * SEC);
+const CONFIRMATION_TIMEOUT: Micros = 2 * SEC;
 
 /// How long a node relies on its last probe of a peer's Redis.
-const PROBE_VALIDITY: Micros = Exception::StaleProbe.allows(5 * SEC);
+const PROBE_VALIDITY: Micros = 5 * SEC;
 
 /// How long a stopping node may take to hand over and to exit, besides the time for its clients.
-const MAX_STOP_DURATION: Micros = Exception::DrainTime.allows(5 * SEC);
+const MAX_STOP_DURATION: Micros = 5 * SEC;
 
 /// How long after that exit a client of another node may wait for its next reply.
-const MAX_WRITE_GAP: Micros = Exception::ClientsWait.allows(SEC);
+const MAX_WRITE_GAP: Micros = SEC;
 
 /// A planted bug: the status of every node lacks the obstacles that these functions select.
 #[derive(Clone, Copy, Debug, Default)]
@@ -174,12 +174,6 @@ impl World {
             (checks.faults, checks.starts, checks.steady_since) = (faults, starts, self.now);
         }
     }
-
-    /// How long every node may take to notice that another node or a Redis has fallen silent.
-    fn silence_detection_time(&self) -> Micros {
-        let timeouts = self.hosts.iter().map(|it| it.peer_timeout.as_micros() as Micros);
-        Exception::RecentFault.allows(timeouts.max().unwrap_or_default() + REPORT_DELAY)
-    }
 }
 
 /// INV-55: where a node reports that writes work, they do.
@@ -203,7 +197,7 @@ impl World {
 
     /// The node has reported since `since` that writes work, and no fault has begun or ended.
     fn check_writes_work(&mut self, host: usize, since: Micros) {
-        let (now, mut excused) = (self.now, self.silence_detection_time());
+        let (now, mut excused) = (self.now, self.settling_time());
         let failing_since = since.max(self.hosts[host].last_ack_at);
         let slowest_volume = self.hosts.iter().map(|it| it.volume.delay).max().unwrap_or_default();
         let is_waiting = self.running_sidecar(host).sync_proxy.unconfirmed_for(now).is_some();
@@ -216,7 +210,7 @@ impl World {
             // The record that is under way may confirm only earlier markers. The status then counts
             // the wait anew, while the writes wait for the next record.
             let has_records = self.config.persistence == Some(Fsync::Always);
-            let record = Exception::SlowDisk.allows(if has_records { slowest_volume } else { 0 });
+            let record = if has_records { slowest_volume } else { 0 };
             excused = excused.max(record + CONFIRMATION_TIMEOUT + REPORT_DELAY);
         }
         if now - since.max(tracker.counted_at) >= excused {
@@ -384,7 +378,7 @@ impl World {
             assert!(self.now - started < 60 * SEC, "the faults do not stay the same");
             self.run_for(ROUND);
             let steady_for = self.now - started.max(self.status.steady_since);
-            if steady_for >= self.silence_detection_time() {
+            if steady_for >= self.settling_time() {
                 let advice = self.stop_advice();
                 if advice.is_empty() || steady_for >= self.fault_detection_time() {
                     return advice;
@@ -398,7 +392,7 @@ impl World {
     fn fault_detection_time(&self) -> Micros {
         let has_cut = self.status.faults.iter().any(|it| matches!(it, ActiveFault::RedisPath(..)));
         let probe_time = if has_cut { PROBE_VALIDITY + REPORT_DELAY } else { 0 };
-        self.silence_detection_time().max(probe_time)
+        self.settling_time().max(probe_time)
     }
 
     fn stop_advice(&self) -> Vec<StopAdvice> {
@@ -444,10 +438,10 @@ impl World {
         let slowest =
             others.iter().map(|it| self.hosts[*it].volume.delay).max().unwrap_or_default();
         // A new epoch waits for the record that is under way and for its own, and so does a write then.
-        let two_records = Exception::SlowDisk.allows(2 * slowest);
+        let two_records = 2 * slowest;
         let throttled = others.iter().filter(|it| self.hosts[**it].throttled).count();
         // A successor that answers late may lose its first lease, and then needs an election.
-        let election = Exception::CpuLimit.allows(if throttled > 0 { 2 * SEC } else { 0 });
+        let election = if throttled > 0 { 2 * SEC } else { 0 };
         let max_gap = MAX_WRITE_GAP + 2 * two_records + election;
         // A frame and its echo between two such nodes may take longer than a lease lasts.
         let may_lose_lease = self.config.quorum > 1 && throttled > 1;
@@ -487,7 +481,7 @@ impl World {
             Err("writes are lost")
         } else if master == host && !has_moved {
             Err("the master does not move")
-        } else if !writes_continue && !self.excuses(Exception::CpuLimit, may_lose_lease) {
+        } else if !writes_continue && !self.excuses(Boundary::FailedProcess, may_lose_lease) {
             Err("writes stop")
         } else {
             Ok(())

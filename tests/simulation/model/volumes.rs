@@ -6,7 +6,7 @@
 
 use hive_election::{Input, Record, RunId, VolumeInput, VolumeOrder, VolumeResult};
 
-use crate::exceptions::Exception;
+use crate::fault_model::Boundary;
 use crate::history::Dataset;
 use crate::redis::FullSync;
 use crate::rng::Rng;
@@ -171,14 +171,14 @@ impl World {
         let is_everysec = self.config.persistence == Some(Fsync::EverySec);
         if lost > 0
             && !volumes.iter().flat_map(|it| &it.rescued).any(holds_data)
-            && !self.excuses(Exception::NoRoomForRescue, is_unsaved)
-            && !self.excuses(Exception::AbandonedLoad, is_stored_replica && is_abandoned)
+            && !self.excuses(Boundary::UnconfirmedWrites, is_unsaved)
+            && !self.excuses(Boundary::DiscardedByPerson, is_stored_replica && is_abandoned)
             && !self.excuses(
-                Exception::ReplacedOnPurpose,
+                Boundary::DiscardedByPerson,
                 is_stored_replica && self.replaces(sync.data, redis.data),
             )
-            && !self.excuses(Exception::EverySec, is_stored_replica && is_everysec)
-            && !self.excuses(Exception::UnguardedVolume, is_running && self.is_unguarded(host))
+            && !self.excuses(Boundary::UnconfirmedWrites, is_stored_replica && is_everysec)
+            && !self.excuses(Boundary::NoFence, is_running && self.is_unguarded(host))
         {
             return self.record_violation("INV-52", host, || format!("{lost} writes are erased"));
         }
