@@ -65,5 +65,5 @@ pub use timing::{
 };
 pub use volume::{
     AOF_SETTINGS, FirstRewrite, ShardOrder, ShardRecord, ShardVolume, ShardVolumeState,
-    VolumeReport, examine_volume, replay_problem, start_failure,
+    VolumeReport, examine_volume, forget_last_write, replay_problem, start_failure,
 };

@@ -7,7 +7,7 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::wait;
 
-use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof};
+use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof, rewrite_aof, wait_for_info};
 use crate::harness::{
     Cluster, EVERYSEC_VOLUMES, LIMIT, has_own_mounts, key_of, options_with_default_limits,
     with_node_timeout,
@@ -84,6 +84,60 @@ pub fn a_replica_waits_until_its_master_has_saved_its_files() {
 #[ignore = "a part of `tests/run all`"]
 fn a_replica_that_has_not_opened_yet_keeps_confirmed_writes_when_its_master_loses_power() {
     master_loses_power_after_full_sync(Cause::RedisRestart, true);
+}
+
+/// Two of three masters lose power, so no replica is elected while it is current. The first master's
+/// Redis returns before its sidecar, and deletes an expired key. `meanwhile` gets that closed master.
+fn masters_lose_power_and_a_key_expires(meanwhile: impl Fn(&mut Cluster, usize)) {
+    if !has_own_mounts() {
+        return;
+    }
+    let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
+    let mut cluster = Cluster::new(with_node_timeout(options, 2000));
+    let Some(disks) = cluster.mount_disks() else { return };
+    cluster.start_all();
+    cluster.wait_until_complete();
+    let ((master, replicas), second) = (cluster.roles(0), cluster.roles(1).0);
+    cluster.query::<()>(master, &["SET", &key_of(0, 3, "session"), "1", "EX", "10"]).unwrap();
+    cluster.wait_until_recorded();
+    let confirmed: Vec<_> = (0..50).map(|it| key_of(0, 3, &format!("confirmed{it}-"))).collect();
+    let mut client = cluster.client();
+    for key in &confirmed {
+        wait::until("the write is confirmed", || client.set_confirmed(key, replicas.len() as u8));
+    }
+    cluster.cut_power(&disks, &[master, second]);
+    wait::within("no replica is current", LIMIT, || {
+        replicas.iter().all(|replica| {
+            cluster
+                .report(*replica)
+                .is_some_and(|it| it.server().is_some_and(|it| !it.is_current()))
+        })
+    });
+    cluster.start_part(master, NodePart::Redis);
+    wait_for_info(&cluster, master, "expired_keys", "1");
+    meanwhile(&mut cluster, master);
+    cluster.start_all();
+    cluster.wait_until_complete();
+
+    cluster.assert_has(&confirmed);
+    assert_no_loss_is_counted(&cluster);
+    assert!(cluster.volume(master).join("rescued").is_dir());
+    assert!(!cluster.volume(master).join("start-redis.last-write").exists());
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_key_that_expires_in_a_closed_master_costs_no_confirmed_write() {
+    masters_lose_power_and_a_key_expires(|_, _| {});
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_rewrite_and_a_second_start_of_a_closed_master_cost_no_confirmed_write() {
+    masters_lose_power_and_a_key_expires(|cluster, master| {
+        rewrite_aof(cluster, master);
+        cluster.nodes[master].kill(NodePart::Redis);
+    });
 }
 
 /// The replica has reached the master's record, but that record stood still while the master wrote.

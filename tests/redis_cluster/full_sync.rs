@@ -79,3 +79,17 @@ fn ask(cluster: &Cluster, node: usize, command: &[&str]) -> Option<String> {
     let mut connection = [REDIS_PORT, SIDE_PORT].into_iter().find_map(connect)?;
     redis::from_redis_value(send(&mut connection, command).ok()?).ok()
 }
+
+/// Waits until `INFO` of a Redis that may be closed has this value.
+#[track_caller]
+pub fn wait_for_info(cluster: &Cluster, node: usize, field: &str, value: &str) {
+    wait::until(&format!("{field} is {value}"), || {
+        ask(cluster, node, &["INFO"]).is_some_and(|info| info_value(&info, field) == Some(value))
+    });
+}
+
+/// Lets a Redis that may be closed rewrite its AOF, as it does by itself with a large one.
+pub fn rewrite_aof(cluster: &Cluster, node: usize) {
+    wait::until("the rewrite begins", || ask(cluster, node, &["BGREWRITEAOF"]));
+    wait_for_info(cluster, node, "aof_rewrite_in_progress", "0");
+}

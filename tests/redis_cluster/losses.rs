@@ -10,6 +10,7 @@ use hive_test_support::files::{copy_dir, repo_root, temp_dir};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 
+use crate::full_sync::rewrite_aof;
 use crate::harness::{
     Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, state_of,
     with_node_timeout,
@@ -103,7 +104,7 @@ fn a_shard_that_was_emptied_stays_empty() {
 fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_data() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
-    for fault in ["snapshot", "missing", "truncated"] {
+    for fault in ["snapshot", "missing", "truncated", "truncated and rewritten"] {
         let ((master, replicas), snapshot) = (cluster.roles(0), temp_dir());
         cluster.wait_until_recorded();
         copy_dir(&cluster.volume(master), &snapshot.join("data"));
@@ -123,6 +124,10 @@ fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_dat
                     std::fs::write(file, "").unwrap();
                 }
             }
+        }
+        if fault == "truncated and rewritten" {
+            cluster.start_part(master, NodePart::Redis);
+            rewrite_aof(&cluster, master);
         }
         cluster.start_all();
         cluster.wait_until_complete();

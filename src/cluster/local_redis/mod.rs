@@ -27,7 +27,7 @@ use self::batches::Batches;
 use self::commands::commands;
 use self::election_timer::ElectionTimer;
 use self::replies::{Fields, failure, list, text};
-use self::volume::LocalVolume;
+use self::volume::{LocalVolume, forget_last_write};
 use crate::identity::Shard;
 use crate::report::RedisState::Unusable;
 use crate::report::{
@@ -453,6 +453,11 @@ impl LocalRedis {
 
     pub async fn execute(&mut self, action: &Action) -> Result<(), String> {
         let redis = self.connection.clone().ok_or("there is no connection to Redis")?;
+        if matches!(action, Action::OpenAsMaster { .. } | Action::OpenAsReplica)
+            && matches!(self.volume, Some(LocalVolume::Volume { .. }))
+        {
+            forget_last_write(&self.settings.data_dir).await.ok_or("the disk does not answer")?;
+        }
         let result = self.send_commands(&redis, action).await;
         match action {
             Action::Record(Some(record)) => {

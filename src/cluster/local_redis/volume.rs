@@ -112,6 +112,13 @@ pub(crate) async fn start_failure(dir: &Path) -> Option<Problem> {
     on_disk(move || hive_redis::start_failure(&dir)).await?
 }
 
+/// Returns `None` if the disk does not answer. A volume that cannot be changed is reported when its
+/// next record fails.
+pub(crate) async fn forget_last_write(dir: &Path) -> Option<()> {
+    let dir = dir.to_owned();
+    on_disk(move || drop(hive_redis::forget_last_write(&dir))).await
+}
+
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     timeout(DISK_TIMEOUT, spawn_blocking(work)).await.ok()?.ok()
 }

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::settings::RedisConfigValues;
@@ -112,9 +113,14 @@ impl Aof {
     pub fn ends_by(&self, earlier: &AofFiles, time: u64) -> io::Result<bool> {
         let files = self.list()?.files;
         let Some((last, mut start)) = earlier.files.last().cloned() else { return Ok(false) };
-        // A rewrite has turned the later writes into a base file, which has no times.
-        let Some(first) = files.iter().position(|(name, _)| *name == last) else {
-            return Ok(false);
+        let first = match (files.iter().position(|(name, _)| *name == last), files.first()) {
+            (Some(first), _) => first,
+            // A rewrite has turned the later writes into a base file, which has only its own time.
+            (None, Some((base, _))) if modified_at(&self.dir.join(base))? <= time => {
+                start = 0;
+                1
+            }
+            (None, _) => return Ok(false),
         };
         for (name, _) in files.iter().skip(first) {
             let mut file = BufReader::new(File::open(self.dir.join(name))?);
@@ -190,6 +196,11 @@ fn is_plain_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|c| c.is_ascii_graphic() && !b"\"'\\/".contains(&c))
 }
 
+/// The Unix time of the last change of a file.
+fn modified_at(path: &Path) -> io::Result<u64> {
+    fs::metadata(path)?.mtime().try_into().map_err(io::Error::other)
+}
+
 /// Brings a file or a directory to the disk.
 pub(super) fn sync_path(path: &Path) -> io::Result<()> {
     File::open(path).and_then(|file| file.sync_data()).map_err(with_path(path))
@@ -248,7 +259,12 @@ mod tests {
             fs::write(dir.path().join("i2"), next_file).unwrap();
             assert_eq!(aof.ends_by(&earlier, 100).unwrap(), ends, "{tail:?} {next_file:?}");
         }
-        assert!(!aof.ends_by(&files(1, &[("rewritten", 0)]), u64::MAX).unwrap());
+        let rewritten = files(1, &[("i0", 50)]);
+        let now = modified_at(&dir.path().join("i1")).unwrap();
+        assert!(aof.ends_by(&rewritten, now).unwrap());
+        assert!(!aof.ends_by(&rewritten, now - 1).unwrap());
+        fs::write(dir.path().join("i2"), format!("#TS:{}\r\n", now + 1)).unwrap();
+        assert!(!aof.ends_by(&rewritten, now).unwrap());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! The disk is only touched on threads for blocking work, so it cannot delay a heartbeat.
 
 mod aof;
+mod before_start;
 mod loading;
 mod record_file;
 mod rescued_aofs;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 pub use aof::AOF_SETTINGS;
 use aof::{Aof, AofFiles, with_path};
+pub use before_start::forget_last_write;
 use hive_election_api::{
     Epoch, Input, Record, ReplId, RunId, Version, VolumeInput, VolumeOrder, VolumeResult,
 };
@@ -578,13 +580,15 @@ impl Disk {
                 return Err(io::Error::other(reason));
             }
         };
-        let files = aof.list()?;
+        let (files, dir) = (aof.list()?, self.data_dir.clone());
         let file = self.record_file()?;
         let loss = file.contents.entry.as_ref().and_then(|entry| match entry.files.base_number {
             NO_REWRITES if is_rewriting => {
                 Some("Redis replaces it without having loaded it".into())
             }
-            _ => files.find_loss(&entry.files),
+            _ => files
+                .find_loss(&entry.files)
+                .or_else(|| before_start::find_loss(&dir, file.contents.sequence, &entry.files)),
         });
         let damage = file.contents.is_damaged.then(|| "its file is damaged".to_owned());
         if let Some(reason) = loss.or(damage) {
@@ -640,10 +644,11 @@ impl Disk {
         let is_outdated = |entry: &&Entry| {
             files.base_number != entry.files.base_number && files.find_loss(&entry.files).is_none()
         };
-        let entry = self.record_file()?.contents.entry.as_ref().filter(is_outdated);
+        let entry = self.record_file()?.contents.entry.as_ref().filter(is_outdated).cloned();
         let rescued = |dir: &PathBuf| dir.display().to_string();
         Ok(DiskFacts {
-            outdated_record: entry.map(|entry| (entry.record.clone(), time_if_last(aof, entry))),
+            outdated_record: entry
+                .map(|entry| (entry.record.clone(), time_if_last(&self.data_dir, aof, &entry))),
             space: read_space(&self.data_dir)?,
             aof_bytes: files.bytes(),
             base_bytes: files.base_bytes(),
@@ -652,11 +657,13 @@ impl Disk {
     }
 }
 
-/// The time of a record, if the AOF has no write from more than [`MAX_UNRECORDED_SECONDS`] later.
-fn time_if_last(aof: &Aof, entry: &Entry) -> Option<u64> {
-    let is_last =
-        |time: &u64| aof.ends_by(&entry.files, time.saturating_add(MAX_UNRECORDED_SECONDS));
-    entry.time.filter(|time| is_last(time).unwrap_or(false))
+/// The time of a record, if no client has written more than [`MAX_UNRECORDED_SECONDS`] later.
+fn time_if_last(data_dir: &Path, aof: &Aof, entry: &Entry) -> Option<u64> {
+    entry.time.filter(|time| {
+        let limit = time.saturating_add(MAX_UNRECORDED_SECONDS);
+        before_start::last_write(data_dir, *time).is_some_and(|written| written <= limit)
+            || aof.ends_by(&entry.files, limit).unwrap_or(false)
+    })
 }
 
 /// The size of the volume with this directory, and its free bytes.

@@ -37,7 +37,7 @@ pub(super) struct Entry {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Contents {
     /// Counts the writes. It is even in the first slot, and odd in the second.
-    sequence: u64,
+    pub sequence: u64,
     /// `None` if there is no record, or it was erased.
     pub entry: Option<Entry>,
     /// The file has data, but no slot is whole.

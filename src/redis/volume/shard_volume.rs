@@ -54,7 +54,7 @@ pub struct ShardRecord {
 #[derive(Clone, Debug, Default)]
 pub struct ShardVolumeState {
     pub record: Option<ShardRecord>,
-    /// The record is from a Redis with `everysec`, and its AOF ends within seconds after it.
+    /// The record is from a Redis with `everysec`, and clients have only written for seconds after it.
     pub ends_at_record: bool,
     /// [`ShardOrder::Rescue`] has succeeded since the last record.
     pub is_rescued: bool,
@@ -196,7 +196,10 @@ impl ShardVolumeTask {
         if before.entry.is_some() && self.state.record.is_none() && self.state.withheld.is_none() {
             self.execute(ShardOrder::Record(ShardRecord::default(), None)).await;
         } else if let Some((entry, run)) = before.entry.zip(self.volume.run.clone()) {
-            let time = self.volume.on_disk(move |_| Ok(time_if_last(&run.aof, &entry))).await?;
+            let time = self
+                .volume
+                .on_disk(move |disk| Ok(time_if_last(&disk.data_dir, &run.aof, &entry)))
+                .await?;
             self.state.ends_at_record = time.is_some() && self.stored_keys.is_some();
         }
         Ok(())

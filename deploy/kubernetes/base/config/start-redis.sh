@@ -601,6 +601,19 @@ tidy_volume() {
     done
 }
 
+record_values() { # FIELD
+    tr -d '\000' <"$record" | sed -n "s/^$1 \([0-9]*\)\$/\1/p"
+}
+
+# What Redis appends or rewrites by itself would hide from the sidecar that a file is shorter than its record says.
+note_lengths() {
+    [ -r "$record" ] || return 0
+    for sequence in $(record_values sequence); do note sequence "$sequence"; done
+    for file in "$aof".*.aof; do
+        [ ! -f "$file" ] || note length "${file##*/} $(bytes_in "$file")"
+    done
+}
+
 warn_of_ignored_aof() { # CURE
     ! is_set appendonly yes ||
         warn "$conf_dir has 'appendonly yes', which is switched off: the data is only in memory. To keep it on a volume, set $1"
@@ -790,6 +803,26 @@ forget_addresses() {
     fail "$nodes cannot be replaced: make room on the volume"
 }
 
+# Prints when each file of the AOF got its last write: by the timestamps of Redis near its end, or else by the file system.
+write_times() {
+    for file in "$aof".*.aof "$aof".*.rdb; do
+        [ -f "$file" ] || continue
+        written=$(tail -c "$mib" "$file" | tr -d '\000\r' | sed -n 's/^#TS:\([0-9]\{10\}\)$/\1/p' | tail -n 1)
+        [ -n "$written" ] || written=$(date -r "$file" +%s) || return 1
+        echo "written $written" || return 1
+    done
+}
+
+# A closed master deletes expired keys, and may rewrite its AOF. That must not look like later writes of clients, or this
+# disk would win over a replica that has more. So the note of the first start stays until the sidecar opens Redis.
+note_last_write() {
+    last_write=$data/start-redis.last-write
+    [ -r "$record" ] && [ ! -e "$last_write" ] && [ -n "$(record_values time)" ] || return 0
+    (record_values time | sed 's/^/time /' && write_times) >"$last_write.new" &&
+        sync "$last_write.new" && mv -- "$last_write.new" "$last_write" && sync "$data" && return 0
+    warn "$last_write cannot be written: make room on the volume"
+}
+
 # A Redis with this setting may refuse a bus without TLS by default, and a server without the setting refuses the line.
 # Patch releases have added it, so the version tells nothing, but the answer to a wrong value does. With port 0, no server starts.
 allow_bus_without_tls() {
@@ -822,10 +855,12 @@ prepare_cluster() {
             create_node
         fi
         check_manifest
+        note_last_write
         # Earlier versions made these files for their owner alone.
         chmod -R g+rX "$nodes" "$aof_dir" 2>/dev/null || true
     fi
     tidy_volume
+    note_lengths
     rm -f -- "$data/full-sync.rdb"
 }
 
