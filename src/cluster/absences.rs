@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::identity::NodeId;
-use crate::report::{Server, ShardRecord};
+use crate::report::{Report, Server, ShardRecord};
 use crate::rules::Action;
 
 #[derive(Default)]
@@ -59,5 +59,37 @@ impl Absences {
     /// The nodes that have been absent for longer than `duration`.
     pub fn longer_than(&self, now: Duration, duration: Duration) -> Vec<NodeId> {
         self.since.iter().filter(|(_, since)| now > **since + duration).map(|(id, _)| *id).collect()
+    }
+}
+
+/// Cluster can elect a replica with old data if its Redis was suspended while it had no sidecar. Only
+/// the former master can report that loss, because its record lists the successor as absent.
+#[derive(Default)]
+pub(crate) struct SuccessorCheck {
+    /// The last record of this node. Without a volume, a restarted Redis has none.
+    record: Option<ShardRecord>,
+    /// The epoch of the last record whose successor has been checked.
+    checked_epoch: Option<u64>,
+}
+
+impl SuccessorCheck {
+    /// Takes the reports of each turn, and returns `true` once for each such successor.
+    pub fn finds_loss(&mut self, me: &Server, others: &[&Report]) -> bool {
+        self.record = me.record.clone().or(self.record.take());
+        let record = self.record.as_ref().filter(|it| Some(it.epoch) != self.checked_epoch);
+        let Some(record) = record.filter(|_| !me.table.myself.has_slots()) else { return false };
+        let successor = me.table.others.iter().find(|it| {
+            it.has_slots() && it.epoch > record.epoch && record.absent.contains(&it.id.to_string())
+        });
+        let Some(successor) = successor else { return false };
+        let mut servers = others.iter().filter_map(|it| it.server());
+        let reported = servers.find(|it| it.table.myself.id == successor.id);
+        // This report is from before the promotion.
+        if reported.is_some_and(|it| !it.is_master()) {
+            return false;
+        }
+        self.checked_epoch = Some(record.epoch);
+        // The successor may have caught up since the record, in a switchover or from a third node.
+        reported.and_then(|it| it.promotion_offset) < Some(record.offset)
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::absences::Absences;
+use crate::absences::{Absences, SuccessorCheck};
 use crate::identity::{ClusterName, NodeId};
 use crate::master_history::{Configuration, MasterHistory};
 use crate::report::{RedisState, Report, Server};
@@ -34,6 +34,7 @@ pub struct Decider {
     /// The last failover that it has asked for is no worse than one to a current replica.
     is_failover_safe: bool,
     absences: Absences,
+    successor: SuccessorCheck,
     batch: BatchAttempts,
     /// Recent actions, each with the time from which it may be repeated.
     recent: Vec<(Action, Duration)>,
@@ -58,6 +59,7 @@ impl Decider {
             replica: None,
             is_failover_safe: false,
             absences: Absences::default(),
+            successor: SuccessorCheck::default(),
             batch: BatchAttempts::default(),
             recent: vec![],
         }
@@ -122,6 +124,8 @@ impl Decider {
             table_age: self.table.age(now),
             waiting: self.wait.get(now),
         });
+        decision.has_stale_successor =
+            me.server().is_some_and(|it| self.successor.finds_loss(it, others));
         self.silent_master.update(now, decision.silent_master.as_ref());
         self.wait.update(now, decision.wait.as_ref());
         self.recent.retain(|(_, repeat_at)| *repeat_at > now);

@@ -245,7 +245,7 @@ impl MetricsSource for Metrics<'_> {
         page.counter(
             MetricFamily::new(
                 "cluster_data_losses",
-                "Times that this node took over its shard with a copy that was not current.",
+                "Times that this node saw a copy that was not current take over its shard.",
             ),
             unlabelled(Some(counters.data_losses)),
         );

@@ -92,6 +92,9 @@ pub struct Server {
     /// The ID of the stream to which the offset belongs.
     #[serde(default)]
     pub replid: Option<String>,
+    /// The offset that this master had reached as a replica. `None` up to version 0.4.0.
+    #[serde(default)]
+    pub promotion_offset: Option<u64>,
     /// The highest epoch that this node knows. Each vote raises it.
     #[serde(default)]
     pub current_epoch: u64,

@@ -222,6 +222,9 @@ impl Sidecar {
                 decision.wait.iter().for_each(log_wait);
                 self.cause_of_wait = (Instant::now(), None);
             }
+            if decision.has_stale_successor {
+                self.count_data_loss("a replica that had long been unreachable has taken over");
+            }
             self.execute(&decision.actions, requester.as_deref().map(String::as_str)).await;
             self.last_decision = decision;
         }

@@ -10,7 +10,7 @@ use hive_test_support::files::{copy_dir, repo_root, temp_dir};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 
-use crate::full_sync::rewrite_aof;
+use crate::full_sync::{rewrite_aof, wait_for_info};
 use crate::harness::{
     Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, state_of,
     with_node_timeout,
@@ -51,6 +51,15 @@ fn each_row_of_the_table_of_losses_has_a_test() {
     }
 }
 
+/// Waits until Cluster has agreed that this master of shard 0 has failed.
+fn wait_until_failed(cluster: &mut Cluster, master: usize) {
+    let (voter, id) = (cluster.roles(1).0, cluster.nodes[master].ip.to_string());
+    wait::until("the master has failed", || {
+        let table: String = cluster.query(voter, &["CLUSTER", "NODES"]).unwrap();
+        table.lines().any(|line| line.contains(&format!(" {id}:")) && line.contains(",fail "))
+    });
+}
+
 /// The master drops the replica meanwhile. Its socket still has bytes of the master, which Redis
 /// takes for contact, and a message that the master has failed.
 #[test]
@@ -68,11 +77,7 @@ fn a_replica_that_was_suspended_waits_for_the_disk_of_its_master() {
         // Six node timeouts are the bound of the manual.
         wait::holds_for("the replicas stay away", Duration::from_secs(8), is_dropped);
         cluster.nodes[master].kill(NodePart::Redis);
-        let (voter, id) = (cluster.roles(1).0, cluster.nodes[master].ip.to_string());
-        wait::until("the master has failed", || {
-            let table: String = cluster.query(voter, &["CLUSTER", "NODES"]).unwrap();
-            table.lines().any(|line| line.contains(&format!(" {id}:")) && line.contains(",fail "))
-        });
+        wait_until_failed(&mut cluster, master);
         replicas.iter().for_each(|replica| cluster.nodes[*replica].thaw(part));
         wait::holds_for("no replica takes over", Duration::from_secs(4), || {
             replicas.iter().all(|it| cluster.replication(*it, "role").as_deref() == Some("slave"))
@@ -81,6 +86,41 @@ fn a_replica_that_was_suspended_waits_for_the_disk_of_its_master() {
         cluster.wait_until_complete();
         cluster.assert_has(&keys);
     }
+}
+
+/// Nothing forbids this election, and no sidecar sees it.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_election_of_a_replica_that_was_suspended_without_its_sidecar_is_reported() {
+    let Some(mut options) = options_with_default_limits(&[VOLUMES]) else { return };
+    options.redis_conf = "cluster-node-timeout 2000\nrepl-timeout 5".to_owned();
+    (options.nodes_per_shard, options.addresses) = (2, 6);
+    let mut cluster = Cluster::formed(options);
+    let (master, replica) = (cluster.roles(0).0, cluster.roles(0).1[0]);
+    let id = cluster.id(replica);
+    wait::until("the replica may be elected", || {
+        cluster.setting(replica, "cluster-replica-no-failover").as_deref() == Some("no")
+    });
+    cluster.nodes[replica].kill(NodePart::Sidecar);
+    wait_for_info(&cluster, replica, "blocked_clients", "0");
+    cluster.nodes[replica].freeze(NodePart::Redis);
+    wait_for_info(&cluster, master, "connected_slaves", "0");
+    let keys = cluster.write_keys("lost", 50);
+    wait::within("the master records that the replica is absent", LIMIT, || {
+        let record = std::fs::read_to_string(cluster.volume(master).join("redis-hive.record"));
+        record.is_ok_and(|text| text.contains(&id))
+    });
+    cluster.kill(&[master]);
+    wait_until_failed(&mut cluster, master);
+    cluster.nodes[replica].thaw(NodePart::Redis);
+    wait_for_info(&cluster, replica, "role", "master");
+    cluster.start_all();
+    cluster.wait_until_complete();
+
+    assert!(!cluster.missing(&keys).is_empty());
+    assert_eq!(cluster.metric(master, "data_losses_total"), Some(1));
+    cluster.wait_for_code(Code::ClusterDataLost, "shard 0 has lost data");
+    assert!(cluster.log(master, "hive.log").contains("cluster_data_lost"));
 }
 
 #[test]

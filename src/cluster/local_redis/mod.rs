@@ -324,6 +324,7 @@ impl LocalRedis {
             electable: config.is(NO_FAILOVER, "no"),
             has_timer: false,
             replid: Some(info.text("master_replid").to_owned()),
+            promotion_offset: info.number("second_repl_offset").map(|it| it.saturating_sub(1)),
             current_epoch: cluster.number("cluster_current_epoch").unwrap_or(0),
             master_ip: info.text("master_host").parse().ok(),
             caught_up: None,

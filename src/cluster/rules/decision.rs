@@ -21,6 +21,8 @@ pub struct Decision {
     pub silent_master: Option<NodeId>,
     /// No slot depends on this node, so it may end after a signal.
     pub may_stop: bool,
+    /// This former master has just found that a replica with old data has replaced it.
+    pub has_stale_successor: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]

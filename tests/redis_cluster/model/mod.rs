@@ -278,6 +278,41 @@ fn a_takeover_by_a_copy_that_is_not_current_counts_as_a_loss() {
 }
 
 #[test]
+fn a_former_master_counts_the_election_of_a_replica_that_was_suspended_without_its_sidecar() {
+    for storage in [Storage::Memory, Storage::Everysec, Storage::Always] {
+        let (mut world, master, replica) = calm_world(storage);
+        world.suspend(replica);
+        world.kill_sidecar(replica);
+        world.run_for(10 * redis::NODE_TIMEOUT);
+        world.kill_redis(master);
+        world.wake_redis(replica);
+        world.run_for(4 * redis::NODE_TIMEOUT);
+        world.heal();
+        assert!(world.history.losses > 0, "{storage:?}");
+        assert_eq!((world.master_of(0), world.data_losses), (Some(replica), 1), "{storage:?}");
+    }
+}
+
+#[test]
+fn a_successor_that_has_caught_up_from_a_third_node_since_its_absence_is_no_loss() {
+    let mut world = World::new(Rng::new(1), 3, 3, Storage::Always);
+    world.heal();
+    let master = world.master_of(0).expect("a master");
+    let [absent, third] = world.others_of_shard(master)[..] else { panic!("two replicas") };
+    world.kill_pod(absent);
+    world.run_for(10 * redis::NODE_TIMEOUT);
+    world.kill_pod(master);
+    world.run_for(5 * redis::NODE_TIMEOUT);
+    world.start(absent);
+    world.run_for(5 * redis::NODE_TIMEOUT);
+    world.kill_pod(third);
+    world.run_for(5 * redis::NODE_TIMEOUT);
+    assert_eq!(world.master_of(0), Some(absent));
+    world.heal();
+    assert_eq!(world.data_losses, 0);
+}
+
+#[test]
 fn a_shard_that_was_emptied_stays_empty() {
     let (mut world, master, replica) = calm_world(Storage::Everysec);
     world.kill_pod(replica);

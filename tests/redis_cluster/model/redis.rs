@@ -47,6 +47,7 @@ pub struct Redis {
     pub open: bool,
     pub electable: bool,
     pub offset: u64,
+    promotion_offset: Option<u64>,
     /// The offset at which the last batch arrived.
     pub slots_offset: u64,
     /// The ID of the stream, and the one before the last promotion.
@@ -101,6 +102,7 @@ impl Redis {
             open: false,
             electable: false,
             offset: 0,
+            promotion_offset: None,
             slots_offset: 0,
             has_backlog: false,
             source: None,
@@ -258,6 +260,7 @@ impl Redis {
             self.aof = AofState::Rewriting(Duration::ZERO);
         }
         self.replids = [replid, self.replids[0]];
+        self.promotion_offset = Some(self.offset);
         self.take(&slots);
     }
 
@@ -283,6 +286,7 @@ impl Redis {
             node_timeout: NODE_TIMEOUT,
             keys: self.keys.len(),
             offset: self.offset,
+            promotion_offset: self.promotion_offset,
             link: match self.read_at {
                 None => Link::Never,
                 Some(_) if self.source.is_some() => Link::Up(0),

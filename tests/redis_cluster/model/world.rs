@@ -461,6 +461,7 @@ impl World {
             }
         }
         let decision = sidecar.decider.turn(self.now, &sidecar.reports[0], &others);
+        self.data_losses += usize::from(decision.has_stale_successor);
         for action in &decision.actions {
             if !matches!(action, Action::Meet { .. } | Action::Forget(_) | Action::Record(_)) {
                 self.note(index, action);

@@ -72,6 +72,7 @@ fn server(pod: usize) -> Server {
         caught_up: None,
         record: None,
         ends_at_record: false,
+        promotion_offset: None,
         is_rescued: false,
         withheld: None,
         refusal: None,

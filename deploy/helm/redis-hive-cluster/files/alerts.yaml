@@ -41,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ with $labels.instance }}The pod {{ or $labels.pod . }} took over its shard without all data of the last master
+            {{ with $labels.instance }}The shard of the pod {{ or $labels.pod . }} continues without all data of the last master
             {{- else }}{{ $labels.namespace }}/{{ $labels.job }} has lost all its data, and was formed anew{{ end }}
           runbook_url: docs/reference/cluster.md#redishiveclusterdatalost
       - alert: RedisHiveClusterTwoMasters
