@@ -34,6 +34,7 @@ fn master_loses_power_after_full_sync(cause: Cause, can_rescue: bool) {
     cluster.start_all();
     cluster.wait_until_complete();
     let mut keys = cluster.write_keys("old", 300);
+    cluster.write_expiring_keys(30);
     cluster.wait_until_recorded();
     let ((master, replicas), mut client) = (cluster.roles(0), cluster.client());
     let confirmed: Vec<_> = (0..50).map(|it| key_of(0, 3, &format!("confirmed{it}-"))).collect();

@@ -19,6 +19,7 @@ fn cluster_with_dead_replica() -> Option<(Cluster, usize, Vec<String>)> {
     (options.nodes_per_shard, options.addresses) = (2, 8);
     let mut cluster = Cluster::formed(with_node_timeout(options, NODE_TIMEOUT.as_millis() as u32));
     let keys = cluster.write_keys("old", 100);
+    cluster.write_expiring_keys(60);
     cluster.wait_until_recorded();
     let (master, replicas) = cluster.roles(0);
     cluster.kill(&replicas);

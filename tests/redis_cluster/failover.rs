@@ -128,6 +128,7 @@ fn all_pods_return_at_each_others_addresses_with_their_volumes() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
     let mut keys = cluster.write_keys("old", 30);
+    cluster.write_expiring_keys(30);
     cluster.wait_until_replicated();
     let ((master, replicas), stranger) = (cluster.roles(0), cluster.roles(1).0);
     cluster.query::<()>(stranger, &["CLUSTER", "BUMPEPOCH"]).unwrap();
@@ -193,6 +194,7 @@ fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));
     let keys = cluster.write_keys("key", 300);
+    cluster.write_expiring_keys(30);
     for shards in [&[0][..], &[1, 2]] {
         cluster.wait_until_replicated();
         let masters: Vec<usize> = shards.iter().map(|shard| cluster.roles(*shard).0).collect();

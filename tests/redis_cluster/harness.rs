@@ -463,6 +463,17 @@ impl Cluster {
         keys
     }
 
+    /// Writes keys of which each shard deletes about two a second for the next `seconds`, even while
+    /// its master is closed.
+    pub fn write_expiring_keys(&self, seconds: u64) {
+        let mut client = self.client();
+        for number in 1..=seconds * 6 {
+            let (key, life) = (format!("expiring{number}"), (number * 1000 / 6).to_string());
+            let command = ["SET", &key, "1", "PX", &life];
+            wait::within("the key is written", LIMIT, || client.send(&key, &command));
+        }
+    }
+
     /// The keys that the cluster lacks.
     pub fn missing<'a>(&self, keys: &'a [String]) -> Vec<&'a String> {
         let mut client = self.client();

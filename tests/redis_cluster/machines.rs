@@ -27,6 +27,7 @@ fn four_shards_on(machines: [&str; 8]) -> Option<Cluster> {
     cluster.nodes.iter_mut().zip(machines).for_each(|(node, name)| node.machine = name.into());
     cluster.start_all();
     cluster.wait_until_complete();
+    cluster.write_expiring_keys(120);
     Some(cluster)
 }
 

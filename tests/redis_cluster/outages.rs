@@ -97,6 +97,7 @@ fn total_outages_lose_no_acknowledged_write() {
 
 impl Run {
     fn outage(&mut self, round: u64, state: State, volume: Volume) {
+        self.cluster.write_expiring_keys(30);
         let (master, replicas) = self.cluster.roles(self.rng.below(3) as u16);
         let replica = self.rng.pick(&replicas);
         let is_of_master = matches!(volume, Volume::OfMasterIsLost | Volume::OfMasterIsOld);

@@ -35,6 +35,7 @@ fn random_faults_lose_no_replicated_write() {
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 60));
     let (mut surviving, audit) = (Vec::new(), Audit::start(&cluster, 3));
     for round in (0..).take_while(|_| Instant::now() < end) {
+        cluster.write_expiring_keys(30);
         let writer = cluster.start_writer(&format!("round{round}-"));
         let replicated_until = Instant::now();
         wait_for_writes(&writer);

@@ -67,6 +67,7 @@ fn random_faults_and_power_cuts_of_one_pod_lose_no_confirmed_write() {
             ]),
         };
         let length = Duration::from_millis(rng.pick(&[0, 300, 1500, 5000]));
+        cluster.write_expiring_keys(30);
         let writers = start_writers(&cluster, round);
         let shard = rng.below(3) as u16;
         let (master, replicas) = cluster.roles(shard);

@@ -72,6 +72,7 @@ fn power_cuts_in_a_resize_lose_no_old_key() {
     let (mut rng, mut cuts_left) = (Rng::new(seed), variable("HIVE_SHARDING_OUTAGES", 4));
     let cuts_of_resize = cuts_left.div_ceil(2).min(MAX_CUTS_OF_RESIZE);
     for shards in [4, 3].into_iter().cycle() {
+        cluster.write_expiring_keys(120);
         cluster.set_shards(shards).expect("a file");
         cluster.start_all();
         let cuts = cuts_of_resize.min(cuts_left);
