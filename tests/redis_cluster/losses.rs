@@ -17,7 +17,7 @@ use crate::harness::{
 };
 
 /// The beginning of each row of the manual's table, with the file and the name of its test.
-const TESTS_OF_ROWS: [(&str, &str, &str); 13] = [
+const TESTS_OF_ROWS: [(&str, &str, &str); 14] = [
     ("A rollout, a drain", "operations", "a_cluster_grows_and_replaces_a_master_under_load"),
     ("A master's Redis dies", "failover", "a_master_that_dies_or_restarts_empty_is_replaced"),
     ("A master's pod or Kubernetes", "failover", "pods_of_one_and_then_of_most_masters_die"),
@@ -31,13 +31,14 @@ const TESTS_OF_ROWS: [(&str, &str, &str); 13] = [
     ("All pods of a shard die without", "failover", "a_shard_that_loses_all_copies_starts_empty"),
     ("All pods of all shards die without", "losses", "a_cluster_that_begins_anew_shows"),
     ("A master that receives", "model/machines", "a_master_that_is_cut_off_with_a_new_batch"),
+    ("A replica's Redis is frozen", "losses", "the_election_of_a_replica_that_was_suspended"),
 ];
 
 #[test]
 fn each_row_of_the_table_of_losses_has_a_test() {
     let read = |path: &str| std::fs::read_to_string(repo_root().join(path)).expect(path);
-    let manual = read("docs/reference/cluster.md");
-    let (_, section) = manual.split_once("\n## What can be lost\n").expect("the section");
+    let manual = read("docs/reference/lost-writes.md");
+    let (_, section) = manual.split_once("\n## In a Redis Cluster\n").expect("the section");
     let section = section.split("\n## ").next().unwrap_or_default();
     let rows: Vec<&str> =
         section.lines().filter_map(|line| line.strip_prefix("| ")).skip(1).collect();

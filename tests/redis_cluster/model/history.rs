@@ -1,5 +1,5 @@
 //! Every acknowledged write, and whether the manual allows its loss. The checks are written from the
-//! section "What can be lost" and from the recipe with `WAIT`, and know nothing of the rules.
+//! page "How writes can be lost" and from the recipe with `WAIT`, and know nothing of the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
