@@ -32,6 +32,7 @@ pages! {
     "operate/standby.md" "operate/troubleshooting.md" "operate/upgrade.md" "operate/volumes.md"
     "reference/data-transfers.md" "reference/guarantees.md" "reference/redis.md" "runbook.md"
     "reference/cluster.md" "reference/import-failures.md" "reference/upgrades.md"
+    "reference/lost-writes.md"
     "reference/volumes.md" "operate/cluster.md" "operate/volumes-kubernetes.md"
     "start/install.md" "start/modes.md" "start/production.md" "start/should-i-use-it.md"
 }
