@@ -18,7 +18,7 @@ use crate::helpers::volumes::{
 };
 
 /// The releases that have volumes.
-const RELEASES: [&str; 3] = ["e7f5303d", "5962851e", "f4eac048"];
+const RELEASES: [&str; 4] = ["e7f5303d", "5962851e", "f4eac048", "5c09dc77"];
 const NAME_FLAG: &str = "--name=shop";
 const KEY_COUNT: usize = 20;
 

@@ -1,5 +1,8 @@
-//! A cluster of the latest release becomes one of this version: from its stored files in
-//! `tests/stored`, and node by node under load.
+//! A cluster of a release becomes one of this version: from its stored files in `tests/stored`, and
+//! node by node under load.
+//!
+//! `HIVE_RELEASED_BIN` names a program that `tests/released` has built; the default is the latest
+//! release.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -10,13 +13,13 @@ use hive_local::nodes::NodePart;
 use hive_test_support::files::copy_dir;
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{exe, run_for_stdout};
-use hive_test_support::releases::{LATEST_RELEASE, find_release, release_to_record, stored_by};
+use hive_test_support::releases::{find_release, release_to_record, released_exe, stored_by};
 use hive_test_support::wait;
 
 use crate::harness::{Cluster, EVERYSEC_VOLUMES, VOLUMES, options, options_with_default_limits};
 
 /// The releases that have Redis Cluster.
-const RELEASES: [&str; 2] = ["5962851e", "f4eac048"];
+const RELEASES: [&str; 3] = ["5962851e", "f4eac048", "5c09dc77"];
 const KEY_COUNT: usize = 60;
 
 /// Three shards of two nodes on the server that has written the stored files.
@@ -77,7 +80,7 @@ fn a_new_cluster_begins_with_the_backup_of_a_release() {
 #[test]
 #[ignore = "needs the latest release: a part of `tests/run all`"]
 fn the_released_version_and_this_one_form_one_cluster() {
-    let Some(released) = find_release(LATEST_RELEASE) else { return };
+    let Some(released) = released_exe() else { return };
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
     let mut cluster = Cluster::new(options);
     use_release(&mut cluster, &released);

@@ -7,7 +7,7 @@ use crate::prerequisites::skip_unless_ci;
 use crate::process::built_exe;
 
 /// The default of `tests/released`.
-pub const LATEST_RELEASE: &str = "f4eac048";
+pub const LATEST_RELEASE: &str = "5c09dc77";
 
 /// The release in `HIVE_RELEASED_BIN`, or else the latest one; `None` if the test is skipped
 /// without it.
