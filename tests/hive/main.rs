@@ -63,6 +63,7 @@ mod switchover;
 mod sync_replicas;
 mod tls;
 mod unusable_redis;
+mod unwatched_syncs;
 mod valkey;
 mod versions;
 mod volumes;
