@@ -14,6 +14,17 @@ use crate::client::ClientConfig;
 use crate::hive::TestHive;
 use crate::wait;
 
+/// With [`WriterOptions::expiring_keys`], one in this many writes follows a key that expires.
+const WRITES_PER_EXPIRING_KEY: usize = 10;
+
+/// Sets the n-th key that expires. The lifetimes differ, so that a master still deletes keys
+/// during a fault, when no client writes to it.
+pub fn set_expiring_key(connection: &mut Connection, key: &str, number: usize) -> RedisResult<()> {
+    const LIFETIMES_MS: [u32; 5] = [10, 100, 400, 1_500, 3_000];
+    let lifetime = LIFETIMES_MS[number % LIFETIMES_MS.len()];
+    redis::cmd("SET").arg((key, 1, "PX", lifetime)).exec(connection)
+}
+
 /// A thread that writes until it is stopped or dropped.
 pub struct Writer {
     progress: Arc<Progress>,
@@ -28,6 +39,8 @@ pub struct WriterOptions {
     pub endpoints: Arc<dyn Fn(usize) -> Option<SocketAddr> + Send + Sync>,
     pub client: ClientConfig,
     pub command: WriteCommand,
+    /// Whether [`WriteCommand::Set`] also sets keys that expire, which are not remembered.
+    pub expiring_keys: bool,
     pub reconnect: Reconnect,
     /// The pause after an acknowledged write.
     pub write_interval: Duration,
@@ -62,6 +75,7 @@ impl WriterOptions {
             endpoints: Arc::new(move |number| addrs.get(number % addrs.len().max(1)).copied()),
             client: ClientConfig::default(),
             command: WriteCommand::Set,
+            expiring_keys: false,
             reconnect: Reconnect::AfterError,
             write_interval: Duration::from_millis(1),
             reconnect_delay: Duration::from_millis(1),
@@ -70,9 +84,9 @@ impl WriterOptions {
     }
 
     /// Options for writing through `addrs` with the credentials and certificates of the hive's
-    /// clients.
+    /// clients, and with keys that expire.
     pub fn for_hive(hive: &TestHive, addrs: &[SocketAddr]) -> Self {
-        Self { client: hive.login(), ..Self::new(addrs) }
+        Self { client: hive.login(), expiring_keys: true, ..Self::new(addrs) }
     }
 }
 
@@ -104,8 +118,12 @@ impl Writer {
 
     /// Starts a writer and returns at once, for servers that cannot answer yet.
     pub fn spawn(name: &str, options: WriterOptions) -> Self {
-        let mut client =
-            EndpointClient { options: options.clone(), connection: None, connections_opened: 0 };
+        let mut client = EndpointClient {
+            options: options.clone(),
+            connection: None,
+            connections_opened: 0,
+            sets: 0,
+        };
         Self::spawn_with_client(name, options, move |key| client.write(key))
     }
 
@@ -355,6 +373,7 @@ struct EndpointClient {
     options: WriterOptions,
     connection: Option<(Connection, SocketAddr)>,
     connections_opened: usize,
+    sets: usize,
 }
 
 impl EndpointClient {
@@ -372,6 +391,11 @@ impl EndpointClient {
         };
         let acked = match self.options.command {
             WriteCommand::Set => {
+                self.sets += 1;
+                if self.options.expiring_keys && self.sets.is_multiple_of(WRITES_PER_EXPIRING_KEY) {
+                    let number = self.sets / WRITES_PER_EXPIRING_KEY;
+                    set_expiring_key(&mut connection, &format!("{key}:expiring"), number)?;
+                }
                 redis::cmd("SET").arg(key).arg("1").exec(&mut connection)?;
                 key.to_owned()
             }

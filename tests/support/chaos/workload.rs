@@ -1,5 +1,6 @@
-//! The clients of a chaos run. They use keys, counters, scripts, transactions, a queue, a stream
-//! and a channel, reconnect after every error, and record all results in the [`ClientHistory`].
+//! The clients of a chaos run. They use lasting and expiring keys, counters, scripts, transactions,
+//! a queue, a stream and a channel, reconnect after every error, and record all results in the
+//! [`ClientHistory`].
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,6 +21,7 @@ use crate::client::ClientConfig;
 use crate::redis_server::info_value;
 use crate::rng::Rng;
 use crate::settings::is_shared_mode;
+use crate::writer::set_expiring_key;
 
 /// A client gives up its connection if a reply takes longer than this.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -148,6 +150,7 @@ impl Workload {
         load.spawn(service, 1, run_subscriber);
         load.spawn(service, 2, run_stream_consumer);
         load.spawn(service, 0, run_queue_worker);
+        load.spawn(service, 1, run_expiring_writer);
         if let Some(interval) = load_config.large_value_interval {
             load.spawn(service, 1, move |client| run_large_value_writer(client, interval));
         }
@@ -372,6 +375,17 @@ fn write_number(
         }
     }
     Ok(UNKNOWN_EXECUTOR)
+}
+
+/// A master deletes expired keys by itself, so its stream and its AOF grow without any client.
+fn run_expiring_writer(client: &mut LoadClient) {
+    let mut number = 0;
+    while client.is_running() {
+        number += 1;
+        let key = client.history.key(&format!("expiring:{number}"));
+        client.with_connection(|c| set_expiring_key(c, &key, number));
+        client.pause(PIPELINE_PAUSE);
+    }
 }
 
 /// Writes new keys with scripts that first keep Redis busy for a random part of `max_seconds`.
