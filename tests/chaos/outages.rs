@@ -13,9 +13,9 @@ use hive_test_support::chaos::data_types::Digest;
 use hive_test_support::chaos::disk::Disk;
 use hive_test_support::chaos::history::AckedWrite;
 use hive_test_support::chaos::hive::VolumeSettings;
-use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::network::{Ports, node_ip};
 use hive_test_support::chaos::now_us;
-use hive_test_support::redis_server::send;
+use hive_test_support::redis_server::{is_linked_to, send};
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 
@@ -37,6 +37,8 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stopping pod is killed after this time, as `--stop-grace-period` tells the sidecars.
 const GRACE_PERIOD: Duration = Duration::from_secs(12);
 const STOP_FLAGS: [&str; 2] = ["--stop-grace-period=12s", "--last-copy-timeout=3s"];
+/// A replica connects again every second, and then needs a full sync.
+const UNWATCHED_SYNC_TIME: Duration = Duration::from_secs(3);
 const OUTAGES_PER_HIVE: u64 = 5;
 
 /// The modes of the hives in turn, each with its `appendfsync`. The strongest promise comes most
@@ -67,6 +69,9 @@ enum State {
     Switchover,
     ReplicaDiskIsFull,
     MasterDiskIsFull,
+    /// The master's Redis has restarted while a replica's sidecar was suspended. In half of these
+    /// outages that sidecar is still suspended.
+    SidecarIsSuspended,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,6 +241,8 @@ fn choose_outage(chaos: &mut ChaosRun, member_stays_away: bool) -> Outage {
         Switchover,
         ReplicaDiskIsFull,
         MasterDiskIsFull,
+        SidecarIsSuspended,
+        SidecarIsSuspended,
     ];
     let ends = [End::PowerCut, End::PowerCut, End::PowerCut, End::Kill, End::Stop];
     let wrong = [Origin::OtherHive, Origin::EarlierLife, Origin::Snapshot].map(Volume::IsWrong);
@@ -283,7 +290,9 @@ fn run_outage(
         let start = match state {
             _ if !(fsyncs_always && chaos.mode.is_durable()) => Start::ByPerson,
             // The outage may have come between a full sync and its record.
-            State::ReplicaReturns | State::MasterReturns => Start::Either,
+            State::ReplicaReturns | State::MasterReturns | State::SidecarIsSuspended => {
+                Start::Either
+            }
             _ => Start::ByItself,
         };
         volumes::await_start_without(chaos, &[missing], start)?;
@@ -391,6 +400,18 @@ fn enter_state(chaos: &mut ChaosRun, state: State, mut master: u8) -> StepResult
             chaos.hive.cut_power(&[victim])?;
         }
         ReplicaDiskIsFull | MasterDiskIsFull => chaos.hive.disk(victim)?.fill()?,
+        SidecarIsSuspended => {
+            chaos.hive.freeze(victim, NodePart::Sidecar)?;
+            if restart_master_unwatched(chaos, master, victim)?.is_none() || chaos.rng.chance(1, 2)
+            {
+                chaos.hive.thaw(victim, NodePart::Sidecar)?;
+            }
+            master = wait::try_within("writes resume", RETURN_TIMEOUT, || {
+                find_writing_master(chaos, &chaos.hive.hosts())
+            })?;
+            let limit = if chaos.mode.is_durable() { Duration::ZERO } else { PROMISED_LOSS };
+            find_loss(chaos, master, began_at)?.check(limit, "the restart of the master")?;
+        }
         AllRewrite => {
             for host in chaos.hive.hosts() {
                 let mut redis = chaos.hive.redis(host)?;
@@ -406,8 +427,7 @@ fn enter_state(chaos: &mut ChaosRun, state: State, mut master: u8) -> StepResult
     if hits_master || state == Switchover {
         let others = chaos.others(master);
         master = wait::try_within("another node is the master", SLOW_RECOVERY_TIMEOUT, || {
-            let accepts_writes = |host: &u8| chaos.hive.check_write(*host).is_ok();
-            others.iter().copied().filter(|host| is_master(&chaos.hive, *host)).find(accepts_writes)
+            find_writing_master(chaos, &others)
         })?;
         // What a failover loses without `--sync-replicas` is no loss of the outage.
         let may_lose = hits_master && !chaos.mode.is_durable();
@@ -420,6 +440,35 @@ fn enter_state(chaos: &mut ChaosRun, state: State, mut master: u8) -> StepResult
     }
     chaos.sleep_between(0, 1200);
     Ok(master)
+}
+
+fn find_writing_master(chaos: &ChaosRun, hosts: &[u8]) -> Option<u8> {
+    let accepts_writes = |host: &u8| chaos.hive.check_write(*host).is_ok();
+    hosts.iter().copied().filter(|host| is_master(&chaos.hive, *host)).find(accepts_writes)
+}
+
+/// Restarts the master's Redis while the sidecar of `suspended` is suspended, and returns the next
+/// master. If that is the same node, the replica's Redis has had its chance to copy it by then.
+/// `None` if the others elect nobody: with `everysec` the restarted copy does not count.
+pub fn restart_master_unwatched(
+    chaos: &mut ChaosRun,
+    master: u8,
+    suspended: u8,
+) -> StepResult<Option<u8>> {
+    chaos.hive.kill(master, NodePart::Redis)?;
+    chaos.hive.restart(master, NodePart::Redis)?;
+    let elected = wait::try_within("a master is elected", SLOW_RECOVERY_TIMEOUT, || {
+        chaos.others(suspended).into_iter().find(|host| is_master(&chaos.hive, *host))
+    });
+    let Ok(elected) = elected else { return Ok(None) };
+    // A master that admits only approved replicas refuses it, so both results are right.
+    let copied = wait::try_within("the replica copies", UNWATCHED_SYNC_TIME, || {
+        let info: String = redis::cmd("INFO").query(&mut chaos.hive.redis(suspended).ok()?).ok()?;
+        is_linked_to(&info, node_ip(master)).then_some(())
+    });
+    let result = if copied.is_ok() { "has copied" } else { "has not copied" };
+    chaos.notes.push(format!("{elected} is elected; {suspended} {result} the restarted {master}"));
+    Ok(Some(elected))
 }
 
 /// Ends all nodes, and returns the time at which the last write could be acknowledged.

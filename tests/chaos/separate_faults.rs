@@ -3,6 +3,9 @@
 //!
 //! The faults come in a random order, and then last. If the sound members are enough, writes must
 //! resume. Otherwise the test takes the steps that `status` names. No acknowledged write may be lost.
+//!
+//! One outage in five has a fixed order instead, which chance would hardly find: the master's Redis
+//! restarts while the sidecar of the only replica with the last writes is suspended.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -11,12 +14,15 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::chaos::hive::VolumeSettings;
+use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::{network, now_us};
 use hive_test_support::prerequisites::find_server;
 use hive_test_support::wait;
 use serde_json::Value;
 
-use crate::outages::{check_copies_and_history, find_loss, record_outage};
+use crate::outages::{
+    check_copies_and_history, find_loss, record_outage, restart_master_unwatched,
+};
 use crate::pairs::table::Mode;
 use crate::runner::{HiveSpec, Runner, SLOW_LOAD};
 use crate::status_audit::StatusAudit;
@@ -61,6 +67,12 @@ enum Step {
     Freeze,
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Faults {
+    RedisAndSidecar([[State; 2]; 3]),
+    MasterRestartsWhileSidecarIsSuspended,
+}
+
 /// A hive of which some members run the new server.
 struct MixedHive {
     chaos: ChaosRun,
@@ -99,14 +111,17 @@ pub fn run(runner: &mut Runner, seed: u64, outages: u64) {
                 continue;
             }
         };
-        let states = mixed.draw_states();
-        let description = format!("{old} to {new}, Redis and sidecar {states:?}");
+        let faults = match number % 5 {
+            1 => Faults::MasterRestartsWhileSidecarIsSuspended,
+            _ => Faults::RedisAndSidecar(mixed.draw_states()),
+        };
+        let description = format!("{old} to {new}, {faults:?}");
         let row = "--sync-replicas 1, appendfsync always, separate faults in an upgrade";
         let (began_at, mut counters) = (Instant::now(), OutageCounters::default());
-        let result = mixed.run_outage(&states, &mut counters);
+        let result = mixed.run_outage(faults, &mut counters);
         let outcome = (result, counters, began_at);
         if record_outage(runner, &mut mixed.chaos, [&name, &description, row], outcome) {
-            hive = Some(mixed).filter(|it| it.upgraded.len() < states.len());
+            hive = Some(mixed).filter(|it| it.upgraded.len() < it.chaos.pods);
         }
     }
     runner.server = usual_server;
@@ -128,14 +143,18 @@ impl MixedHive {
         states
     }
 
-    fn run_outage(&mut self, states: &[[State; 2]], counters: &mut OutageCounters) -> StepResult {
+    fn run_outage(&mut self, faults: Faults, counters: &mut OutageCounters) -> StepResult {
         let master = self.advance_upgrade()?;
         let (written, began_at) = (self.chaos.total_counters().writes, now_us());
         // The check for two masters orders them by their first replies. The present master must reply
         // before the faults begin, because a later reply may be held until its successor has opened.
         wait_finally("a client writes", || self.chaos.load.history.has_write_sent_after(began_at))?;
         let audit = StatusAudit::start(&self.chaos.hive);
-        self.bring_about(states, master)?;
+        self.emptied = None;
+        match faults {
+            Faults::RedisAndSidecar(states) => self.bring_about(&states, master)?,
+            Faults::MasterRestartsWhileSidecarIsSuspended => self.suspend_and_restart(master)?,
+        }
         self.await_writes()?;
         for host in self.chaos.hive.hosts() {
             self.start_member(host)?;
@@ -197,7 +216,6 @@ impl MixedHive {
             }
         }
         self.chaos.hive.monitor.allow_flush(may_flush);
-        self.emptied = None;
         while !parts.is_empty() {
             let index = self.chaos.rng.next_u64() as usize % parts.len();
             let (host, part, steps) = &mut parts[index];
@@ -210,6 +228,25 @@ impl MixedHive {
             self.take_step(host, part, step)?;
         }
         Ok(())
+    }
+
+    /// Leaves the master's Redis dead, so that the replica that has confirmed the last writes must
+    /// outrank the one that lacks them.
+    fn suspend_and_restart(&mut self, master: u8) -> StepResult {
+        let mut replicas = self.chaos.others(master);
+        replicas.sort_by_cached_key(|_| self.chaos.rng.next_u64());
+        let (suspended, lagging) = (replicas[0], replicas[1]);
+        let may_flush = Vec::from_iter(self.is_too_old(suspended).then_some(suspended));
+        let chaos = &mut self.chaos;
+        chaos.hive.monitor.allow_flush(may_flush);
+        chaos.hive.network.update(|net| net.cut(&[lagging], &[master], Ports::Redis))?;
+        let cut_at = now_us();
+        wait_finally("a client writes", || chaos.load.history.has_write_sent_after(cut_at))?;
+        chaos.hive.freeze(suspended, NodePart::Sidecar)?;
+        let master = restart_master_unwatched(chaos, master, suspended)?.unwrap_or(master);
+        chaos.hive.kill(master, NodePart::Redis)?;
+        chaos.hive.network.update(|net| net.heal())?;
+        Ok(chaos.hive.thaw(suspended, NodePart::Sidecar)?)
     }
 
     fn take_step(&mut self, host: u8, part: NodePart, step: Step) -> std::io::Result<()> {
