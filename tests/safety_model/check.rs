@@ -119,7 +119,9 @@ fn describe_run<const D: usize>(hive: &Hive<D>, path: &[(State<D>, Option<Action
 }
 
 fn describe(member: &Member) -> String {
-    let Memory { log, promise, term, counts } = member.memory;
+    let Memory { log, promise, term, counts, .. } = member.memory;
+    let log = member.unseen.unwrap_or(log);
+    let unseen = if member.unseen.is_some() { " (not yet seen)" } else { "" };
     let log: Vec<_> = (1..=8).filter(|write| contains(log, write - 1)).collect();
     let counts = if counts { "counts" } else { "does not count" };
     let list = match (member.is_extra, member.lists_all) {
@@ -127,7 +129,10 @@ fn describe(member: &Member) -> String {
         (false, true) => "",
         (false, false) => ", has the shorter list",
     };
-    format!("promise {promise}, term {term}, writes {log:?}, {counts}, K = {}{list}", member.k)
+    format!(
+        "promise {promise}, term {term}, writes {log:?}{unseen}, {counts}, K = {}{list}",
+        member.k
+    )
 }
 
 fn name(n: usize) -> &'static str {

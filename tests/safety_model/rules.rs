@@ -1,12 +1,13 @@
 //! The property and the five rules of docs/internals/safety.md.
 
+use crate::replication::Replication;
 use crate::state::*;
 
 /// What a test can switch off: the lettered parts, single conditions, and those of `changes.rs`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[rustfmt::skip]
 pub enum Rule {
-    R1a, R1b, R1c, R2a, R2b, R3a, R3b, R4a, R4b, R4c, R5a, R5b,
+    R1a, R1b, R1c, R1d, R1e, R2a, R2b, R3a, R3b, R4a, R4b, R4c, R5a, R5b,
     RestartEndsEpoch, HeardEachVoter, VoteNamesRequest, CandidateKeepsPromise, TermIsEpoch,
     NoLaterPromise,
     SmallestK, RepliesFirst, AllHaveSetting, CopiesFirst, StoreFirst, ChangeIsConfirmed,
@@ -22,6 +23,8 @@ pub enum Step {
     Begins, Withdraws,
     WritesW, WritesAnother,
     Appends { epoch: Epoch }, Syncs { epoch: Epoch, offset: u8 }, TakesTerm { epoch: Epoch },
+    Approves { epoch: Epoch }, LooksUp,
+    RedisAppends { epoch: Epoch }, RedisSyncs { epoch: Epoch, offset: u8 },
     Restarts, CutsPowerOfAll, LosesMemory,
     ChangesK, GetsNewList { keeps_volume: bool },
 }
@@ -36,6 +39,10 @@ impl<const D: usize> Hive<D> {
     /// The property. It ignores the wait of rule 5a, because that ends by itself.
     pub fn loss(&self, state: &State<D>) -> Option<Loss> {
         let w = state.acknowledged()?;
+        // Each member would look at its log before it votes.
+        let mut state = *state;
+        (0..D).for_each(|n| self.look_up(&mut state, n));
+        let state = &state;
         let lacks_w = |log: Log| !contains(log, w.log.ilog2() as u8);
         let began_without_w = |&epoch: &Epoch| {
             state.shared.streams[at(epoch)].is_some_and(|stream| lacks_w(stream.first))
@@ -59,6 +66,12 @@ impl<const D: usize> Hive<D> {
     /// Calls `offer` with each step of member `n`, and with whether the rules allow it now.
     pub fn steps(&self, state: &State<D>, n: usize, offer: &mut impl FnMut(Step, bool)) {
         let me = &state.members[n];
+        let may_forget = self.may_lose_memory(state, me) && me.memory != Memory::default();
+        offer(Step::LosesMemory, may_forget);
+        self.redis_steps(state, me, offer);
+        if me.unseen.is_some() {
+            return offer(Step::LooksUp, true);
+        }
         for epoch in 1..=self.epochs {
             self.election_steps(state, me, epoch, offer);
             if let Some(stream) = state.shared.streams[at(epoch)] {
@@ -78,17 +91,20 @@ impl<const D: usize> Hive<D> {
             offer(Step::WritesAnother, state.shared.writes - u8::from(has_w) < self.other_writes);
             offer(Step::ChangesK, confirms && self.is_k_to_change(state));
         }
-        // A member that restarts with everything stored is like one that only falls silent.
-        offer(Step::Restarts, me.memory != me.stored);
+        // A member that restarts with everything stored is like one that only falls silent, except
+        // that the stream of a master ends.
+        offer(Step::Restarts, me.memory != me.stored || self.tracked(me.leads) != 0);
         offer(Step::CutsPowerOfAll, me.memory != me.stored);
-        // The assumption of the page. While K changes, it holds for the smallest stored K.
-        let missing = state.count(|member| !member.memory.counts) + u8::from(me.memory.counts);
-        let is_assumed = state.members.iter().all(|member| missing <= member.k);
-        let is_in_bounds = self.losses.is_none_or(|losses| state.shared.losses < losses);
-        offer(Step::LosesMemory, is_assumed && is_in_bounds && me.memory != Memory::default());
         for keeps_volume in [true, false] {
             offer(Step::GetsNewList { keeps_volume }, self.may_get_new_list(state, me));
         }
+    }
+
+    /// The assumption of the page. While K changes, it holds for the smallest stored K.
+    pub fn may_lose_memory(&self, state: &State<D>, me: &Member) -> bool {
+        let missing = state.count(|member| !member.has_memory()) + u8::from(me.has_memory());
+        state.members.iter().all(|member| missing <= member.k)
+            && self.losses.is_none_or(|losses| state.shared.losses < losses)
     }
 
     pub fn take(&self, state: &mut State<D>, n: usize, step: Step) {
@@ -108,6 +124,10 @@ impl<const D: usize> Hive<D> {
             Step::Appends { epoch } => self.copy(state, n, epoch, Some(offset(log) + 1), term),
             Step::Syncs { epoch, offset } => self.copy(state, n, epoch, Some(offset), epoch),
             Step::TakesTerm { epoch } => self.copy(state, n, epoch, None, epoch),
+            Step::Approves { epoch } => self.approve(&mut state.members[n], epoch),
+            Step::LooksUp => self.look_up(state, n),
+            Step::RedisAppends { epoch } => self.redis_appends(state, n, epoch),
+            Step::RedisSyncs { epoch, offset } => self.redis_syncs(state, n, epoch, offset),
             Step::Restarts => self.restart(state, n),
             Step::CutsPowerOfAll => (0..D).for_each(|n| self.restart(state, n)),
             Step::LosesMemory => {
@@ -126,15 +146,17 @@ impl<const D: usize> Hive<D> {
         self.tell_lists(state);
         self.confirm(state, NEW_K);
         self.confirm(state, W);
-        // Once nothing is left to write or to publish, it no longer matters which member is a master.
-        if state.shared.writes > self.other_writes && !self.is_k_to_change(state) {
+        // Once nothing is left to write or to publish, it no longer matters which member is a master,
+        // unless its next epoch would continue a stream.
+        let is_done = state.shared.writes > self.other_writes && !self.is_k_to_change(state);
+        if is_done && self.replication == Replication::Supervised {
             state.members.iter_mut().for_each(|member| member.leads = 0);
         }
     }
 
     // Rule 1: a member keeps what it has said.
 
-    fn store(&self, member: &mut Member) {
+    pub fn store(&self, member: &mut Member) {
         if self.has(R1a) {
             member.stored = member.memory;
         }
@@ -165,8 +187,10 @@ impl<const D: usize> Hive<D> {
     ) {
         let (log, length) = (me.memory.log, offset(me.memory.log));
         let ranks_higher = |offset| (epoch, offset) > me.rank() || !self.has(R1b);
-        let is_behind = log != from.last && log == prefix(from.last, length);
-        offer(Step::Appends { epoch }, is_behind && ranks_higher(length + 1));
+        let is_as_high = (epoch, offset(from.last)) >= me.rank() || !self.has(R1b);
+        let is_other = self.tracked(epoch) != me.memory.approved && me.leads != epoch;
+        offer(Step::Approves { epoch }, is_other && is_as_high);
+        offer(Step::Appends { epoch }, from.continues(log) && ranks_higher(length + 1));
         // This is a full sync, or the moment at which a member that appends is in sync.
         for offset in offset(from.first)..=offset(from.last) {
             offer(Step::Syncs { epoch, offset }, ranks_higher(offset));
@@ -180,9 +204,8 @@ impl<const D: usize> Hive<D> {
         let from = state.shared.streams[at(epoch)].expect("it has begun");
         let me = &mut state.members[n];
         me.memory.log = offset.map_or(me.memory.log, |offset| prefix(from.last, offset));
-        (me.memory.term, me.leads) = (term, 0);
-        me.promise(epoch);
-        self.store(me);
+        me.memory.term = term;
+        self.approve(me, epoch);
     }
 
     // Rule 2: an epoch has one master, and a vote is a promise.
@@ -255,7 +278,7 @@ impl<const D: usize> Hive<D> {
     }
 
     /// The votes end with their request: they are void in a later request for the same number.
-    fn close_request(&self, state: &mut State<D>, n: usize) {
+    pub fn close_request(&self, state: &mut State<D>, n: usize) {
         let epoch = std::mem::take(&mut state.members[n].requests);
         if epoch == 0 {
             return;
@@ -302,9 +325,11 @@ impl<const D: usize> Hive<D> {
     }
 
     fn begin(&self, state: &mut State<D>, n: usize) {
+        let continued = state.replid(state.members[n].leads);
         let (me, shared) = (&mut state.members[n], &mut state.shared);
-        (me.leads, me.memory.term) = (me.requests, me.requests);
-        let stream = Stream { first: me.memory.log, last: me.memory.log };
+        (me.leads, me.memory.term, me.memory.approved) = (me.requests, me.requests, 0);
+        let replid = continued.unwrap_or(self.tracked(me.leads));
+        let stream = Stream { first: me.memory.log, last: me.memory.log, replid };
         shared.began_twice |= shared.streams[at(me.leads)].replace(stream).is_some();
         self.close_request(state, n);
     }
@@ -318,7 +343,10 @@ impl<const D: usize> Hive<D> {
     }
 
     fn may_confirm(&self, state: &State<D>, me: &Member, which: usize, marker: Marker) -> bool {
-        let Memory { log, promise, term, counts } = me.memory;
+        if me.unseen.is_some() {
+            return false;
+        }
+        let Memory { log, promise, term, counts, .. } = me.memory;
         let has_write = log & marker.log == marker.log;
         if which == NEW_K && !self.has(ChangeIsConfirmed) {
             return counts && (self.lowers_k() || has_write && term == marker.epoch);
@@ -356,7 +384,7 @@ impl<const D: usize> Hive<D> {
     // Rule 5: a member that has lost its memory does not count until it has caught up.
 
     pub fn lose_memory(&self, state: &mut State<D>, n: usize) {
-        state.members[n].stored = Memory::default();
+        (state.members[n].stored, state.members[n].unseen) = (Memory::default(), None);
         self.stop_counting(state, n);
         let owns = state.members[n].owns;
         state.members[n].owner_has_heard = false;

@@ -10,6 +10,7 @@
 use std::hash::{Hash, Hasher};
 
 use crate::changes::Change;
+use crate::replication::Replication;
 use crate::rules::Rule;
 
 /// The bounds for a hive of D members.
@@ -26,6 +27,7 @@ pub struct Hive<const D: usize> {
     /// request a number again that it has forgotten. The first two only leave higher promises and
     /// longer waits behind, which permit nothing new. So most searches do without them.
     pub failed_elections: bool,
+    pub replication: Replication,
     pub change: Change,
     pub without: Option<Rule>,
 }
@@ -47,6 +49,8 @@ pub struct Memory {
     pub promise: Epoch,
     pub term: Epoch,
     pub counts: bool,
+    /// The epoch whose master the member has last told its Redis to follow; 0 if it follows none.
+    pub approved: Epoch,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,6 +58,8 @@ pub struct Member {
     pub memory: Memory,
     /// What a restart with a volume leaves.
     pub stored: Memory,
+    /// The log of an unapproved stream that Redis has copied since the member last looked.
+    pub unseen: Option<Log>,
     pub leads: Epoch,
     pub requests: Epoch,
     /// A number belongs to the member that first requests it, which covers every way to deal.
@@ -86,6 +92,15 @@ pub struct Vote {
 pub struct Stream {
     pub first: Log,
     pub last: Log,
+    /// The epoch in which this master was promoted. Its later epochs continue the same stream.
+    pub replid: Epoch,
+}
+
+impl Stream {
+    /// Whether the master has all of this log, and more.
+    pub fn continues(&self, log: Log) -> bool {
+        log != self.last && log == prefix(self.last, offset(log))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Hash)]
@@ -141,6 +156,10 @@ impl<const D: usize> State<D> {
         self.shared.markers[W].filter(|marker| marker.is_confirmed)
     }
 
+    pub fn replid(&self, epoch: Epoch) -> Option<Epoch> {
+        if epoch == 0 { None } else { Some(self.shared.streams[at(epoch)]?.replid) }
+    }
+
     pub fn newest_epoch(&self) -> Epoch {
         self.shared.streams.iter().rposition(Option::is_some).map_or(0, |at| at as u8 + 1)
     }
@@ -159,13 +178,14 @@ impl<const D: usize> Hive<D> {
     /// All are in sync in epoch 1. A change of members may be at any point of its rollout.
     pub fn running(&self) -> Vec<State<D>> {
         let mut state = self.new_hive();
-        for member in &mut state.members {
-            member.memory = Memory { log: 0, promise: 1, term: 1, counts: true };
+        for (n, member) in state.members.iter_mut().enumerate() {
+            let approved = if n == 0 { 0 } else { self.tracked(1) };
+            member.memory = Memory { log: 0, promise: 1, term: 1, counts: true, approved };
             member.stored = member.memory;
         }
         (state.members[0].leads, state.shared.requested) = (1, 1 << 1);
         state.members[0].owns = u8::from(self.failed_elections) << 1;
-        state.shared.streams[0] = Some(Stream { first: 0, last: 0 });
+        state.shared.streams[0] = Some(Stream { first: 0, last: 0, replid: self.tracked(1) });
         self.rollouts(state)
     }
 }
@@ -173,6 +193,11 @@ impl<const D: usize> Hive<D> {
 impl Member {
     pub fn rank(&self) -> Rank {
         (self.memory.term, offset(self.memory.log))
+    }
+
+    /// The memory is lost with the full sync, and not only when the member learns of it.
+    pub fn has_memory(&self) -> bool {
+        self.memory.counts && self.unseen.is_none()
     }
 
     pub fn vote(&self) -> Vote {

@@ -6,24 +6,36 @@
 
 mod changes;
 mod check;
+mod replication;
 mod rules;
 mod state;
 
 use changes::Change;
 use check::{Goal, find, play};
+use replication::Replication::{Fenced, Supervised, Unfenced};
 use rules::Rule::{self, *};
 use rules::Step::*;
 use state::{Hive, Member, NEW_K, State};
 
 const fn hive<const D: usize>(k: u8, change: Change) -> Hive<D> {
-    let losses = Some(1);
-    Hive { k, epochs: 2, other_writes: 0, losses, failed_elections: false, change, without: None }
+    Hive {
+        k,
+        epochs: 2,
+        other_writes: 0,
+        losses: Some(1),
+        failed_elections: false,
+        replication: Supervised,
+        change,
+        without: None,
+    }
 }
 
 // A rule is switched off within bounds that a test also searches with all rules, so that the
 // counterexample is due to that rule.
 const THREE: Hive<3> = Hive { epochs: 3, losses: None, ..hive(1, Change::None) };
 const THREE_FAILING: Hive<3> = Hive { epochs: 2, other_writes: 1, failed_elections: true, ..THREE };
+const FENCED: Hive<3> = Hive { replication: Fenced, ..hive(1, Change::None) };
+const UNFENCED: Hive<3> = Hive { replication: Unfenced, ..FENCED };
 const FIVE: Hive<5> = Hive { epochs: 3, ..hive(2, Change::None) };
 const RAISE_K: Hive<5> = Hive { losses: Some(2), ..hive(1, Change::K(2)) };
 const LOWER_K: Hive<5> = Hive { losses: Some(2), ..hive(2, Change::K(1)) };
@@ -82,6 +94,22 @@ mod with_all_rules {
     }
 
     #[test]
+    fn no_write_is_lost_while_redis_copies_by_itself() {
+        assert_safe(FENCED);
+        assert_safe(UNFENCED);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn no_write_is_lost_while_redis_copies_by_itself_in_longer_runs() {
+        for replication in [Fenced, Unfenced] {
+            assert_safe(Hive { replication, ..THREE });
+            assert_safe(Hive { replication, ..THREE_FAILING });
+            assert_safe(Hive { replication, epochs: 2, losses: Some(2), ..FIVE });
+        }
+    }
+
+    #[test]
     #[ignore = "long"]
     fn five_members_lose_no_write() {
         assert_safe(FIVE);
@@ -116,6 +144,13 @@ mod without_one_rule {
         assert_needed(THREE, &[R1a, R1b, R1c, R2b, R3a, R3b, R4a, R4b, R4c, R5b]);
         assert_needed(Hive { losses: Some(0), ..THREE_FAILING }, &[R2a]);
         assert_safe(without(THREE, R5a));
+    }
+
+    /// The fence keeps every unknown log away, so only a hive without it shows the need for 1e.
+    #[test]
+    fn a_redis_that_copies_by_itself_needs_1d_and_1e() {
+        assert_needed(FENCED, &[R1d]);
+        assert_needed(UNFENCED, &[R1e]);
     }
 
     #[test]
@@ -218,6 +253,19 @@ mod progress {
         assert!(state.acknowledged().is_some());
         assert_eq!(state.members[0].memory.log, 0b01, "only w was stored");
         reach(THREE_FAILING, vec![state], |_, state| state.newest_epoch() == 2);
+    }
+
+    #[test]
+    fn the_fence_admits_a_replica_in_a_new_epoch_of_its_master() {
+        let steps = [
+            (0, Requests { epoch: 2 }),
+            (1, Votes { epoch: 2 }),
+            (0, Begins),
+            (0, WritesW),
+            (2, RedisSyncs { epoch: 2, offset: 1 }),
+        ];
+        let replica = play(FENCED, FENCED.running()[0], &steps).members[2];
+        assert_eq!((replica.rank(), replica.memory.counts), ((1, 1), true));
     }
 
     #[test]
