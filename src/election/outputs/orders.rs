@@ -1,6 +1,7 @@
 //! What this node sends to Redis servers and to its volume: orders (ELECTION 7), probes and metadata.
 
 use crate::facts::Facts;
+use crate::rules::CountEvent;
 use crate::rules::{RecordFate, ranking, volume};
 use crate::{
     Action, Election, Master, RedisAddr, RedisOrder, RunId, StoredCopy, StoredMetadata, Target,
@@ -199,7 +200,14 @@ impl Election {
             // The master may rank with the term of a copy that it contains, such as the local one.
             let copy =
                 self.facts.copy_of_master(&master).filter(|it| it.info.replid == master.replid);
-            let term = copy.and_then(|copy| ranking::order(&self.facts).known_term(&copy));
+            let ranking = ranking::order(&self.facts);
+            let term = copy.and_then(|copy| ranking.known_term(&copy));
+            // A leader that has stepped down follows even a lower rank (rule 2.8), which a copy that counts must not get.
+            let own =
+                self.facts.local.complete_copy().filter(|own| own.info.replid != master.replid);
+            if own.zip(copy).is_some_and(|(own, copy)| ranking.compare(&own, &copy).is_gt()) {
+                self.sync.record(CountEvent::MemoryLost);
+            }
             self.facts.approve_stream(&master, term.or(self.facts.term_of(&master)));
         }
         self.facts.step_downs.prefer(None);

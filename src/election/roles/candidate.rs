@@ -584,6 +584,12 @@ impl Election {
             let reason = String::from("the local Redis cannot be detached");
             return self.set_candidacy_step(CandidacyStep::Failed(reason));
         };
+        // Redis may have copied other data since this node counted its own vote.
+        if !self.sync.copy_counts()
+            && let Some(reason) = self.vote_shortage_reason(|_| true)
+        {
+            return self.abandon_candidacy(reason, None);
+        }
         if let Some(best) = self.voter_with_better_copy(&own) {
             let reason = format!("the frozen copy of {best} is better");
             return self.abandon_candidacy(reason, Some(best));
