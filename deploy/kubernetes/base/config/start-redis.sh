@@ -655,6 +655,7 @@ prepare_hive() {
         mv -- "$data/dump.rdb" "$data/$aof_name"
     fi
     tidy_volume
+    note_lengths
 }
 
 hive_settings() {
