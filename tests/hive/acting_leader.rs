@@ -66,9 +66,11 @@ fn the_leaders_sidecar_dies_and_stays_away() {
     });
     assert_eq!(moved.leader, moved.master);
     writers.wait_for(50);
-    assert_has_keys(&hive, moved.leader, &[1, 2, 3], &writers.stop().acked);
+    let acked = writers.stop().acked;
+    assert_has_keys(&hive, moved.leader, &others, &acked);
     hive.restart(before.leader, NodePart::Sidecar);
     hive.assert_stable_as(moved);
+    assert_has_keys(&hive, moved.leader, &[before.leader], &acked);
     assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs);
 }
 

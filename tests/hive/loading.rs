@@ -129,8 +129,7 @@ fn a_default_user_that_is_off_has_all_rights_only_while_redis_loads() {
         let check = run_to_end(check_command(&hive, 1));
         assert_eq!(check.code, Some(0), "{name}: {}", check.text);
         query_redis::<()>(&hive, 1, "ACL SETUSER default on");
-        for (user_and_command, is_allowed) in
-            [("default GET a", true), ("default SET a 2", false), ("hive ACL SETUSER x", false)]
+        for (user_and_command, is_allowed) in [("default GET a", true), ("default SET a 2", false)]
         {
             let reply: String = query_redis(&hive, 1, &format!("ACL DRYRUN {user_and_command}"));
             assert_eq!(reply == "OK", is_allowed, "{name}: {user_and_command}: {reply}");

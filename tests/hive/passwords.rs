@@ -123,7 +123,8 @@ fn users_of_a_file_exist_on_every_master_and_on_a_restarted_redis() {
     wait::until("the client is disconnected", || query::<()>(&mut client, "PING").is_err());
     for host in 1..=2 {
         wait::until("the user is removed", || {
-            query_redis::<Vec<String>>(&hive, host, "ACL USERS") == ["default"]
+            let users: Vec<String> = query_redis(&hive, host, "ACL USERS");
+            users.iter().all(|it| it == "default" || it.starts_with("redis-hive-stream-"))
         });
     }
 }

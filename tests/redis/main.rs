@@ -7,6 +7,7 @@ mod harness;
 mod metadata;
 mod orders;
 mod permissions;
+mod replication_fence;
 mod rescue;
 mod resync;
 mod rotation;

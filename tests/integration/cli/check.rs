@@ -326,7 +326,11 @@ async fn missing_permissions_are_found_without_a_full_sync() {
                 .any(|it| it.level == "bad" && it.seen.ends_with(&format!("run {command}")));
             assert_eq!(found, needs_sync || rule != "-sync", "{name} {rule}: {report:#?}");
         }
-        check_with(&[]).await.assert_has("ok", "user", "Its other rights were not checked");
+        let report = check_with(&[]).await;
+        report.assert_has("ok", "user", "Its other rights were not checked");
+        assert!(!report.has("warn", "user.fence", ""), "{name}: {report:#?}");
+        let report = check_with(&["-acl", "+acl|users", "+acl|list", "+acl|deluser"]).await;
+        report.assert_has("warn", "user.fence", "without the replication fence");
         let has_dryrun = name != "redis-6.2";
         let report = check_with(&["+acl|dryrun"]).await;
         assert_eq!(report.has("ok", "user", "has the rights"), has_dryrun, "{name}: {report:#?}");

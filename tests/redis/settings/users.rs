@@ -133,7 +133,7 @@ async fn a_new_node_with_a_bad_file_has_the_good_lines_and_lets_others_lead() {
 async fn missing_rights_are_named() {
     let Some(binary) = system_redis() else { return };
     let mount = SecretMount::new(&[("users.acl", MAIL)]);
-    let (_server, mut driver) = start(&binary, &mount, "");
+    let (_server, mut driver) = start(&binary, &mount, &USER_RIGHTS.replace('+', "-"));
     driver.expect_run().await;
     let problem = driver.status().users_problem.expect("a problem");
     assert!(problem.contains(USER_RIGHTS), "{problem}");
