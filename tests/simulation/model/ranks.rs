@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use hive_election::frame::Heartbeat;
-use hive_election::{Message, NodeRole, ReplId, RunId, Term};
+use hive_election::{LineageId, Message, NodeRole, ReplId, RunId, Term};
 
 use crate::world::World;
 
@@ -13,8 +13,9 @@ use crate::world::World;
 pub(crate) struct Ranks {
     /// What each host has relied on since its copy last began to count.
     floors: BTreeMap<usize, Floor>,
-    /// The highest data version that a leader has announced for each stream.
-    data_versions: BTreeMap<ReplId, u16>,
+    /// The highest data version that a leader has announced for each stream. Unknown data that is promoted
+    /// begins another lineage, and with it other versions.
+    data_versions: BTreeMap<(LineageId, ReplId), u16>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,8 +72,9 @@ impl World {
         let continued =
             heartbeat.copy.filter(|it| it.info.replid == master.replid).map(|it| it.info.replid2);
         let versions = &mut self.invariants.ranks.data_versions;
-        let earlier = continued.and_then(|it| versions.get(&it).copied());
-        let before = versions.insert(master.replid, term.data_version).or(earlier);
+        let earlier = continued.and_then(|it| versions.get(&(master.lineage, it)).copied());
+        let before =
+            versions.insert((master.lineage, master.replid), term.data_version).or(earlier);
         // A Redis that refuses the metadata has nothing from which a restarted sidecar could know it.
         if before > Some(term.data_version)
             && self.hosts.iter().all(|it| !it.rejects_metadata && !it.old_version)
