@@ -323,7 +323,7 @@ impl ConnectionTask {
         {
             return Duration::ZERO;
         }
-        if self.fence.read_master(&mut self.context).await.is_err() {
+        if self.fence.read_new_master(&mut self.context).await.is_err() {
             return Duration::ZERO;
         }
         self.context.report_state(RedisState::Up(info.replication)).await;
@@ -708,7 +708,7 @@ impl ConnectionTask {
                     self.context.replication = Some(replication);
                     // The replicas look for the stream user as soon as this master is announced.
                     if pending.order.promotes() {
-                        self.fence.admit_replicas(&mut self.context).await;
+                        ReplicationFence::admit_replicas(&mut self.context, connection).await;
                     }
                     if !pending.order.preserves_role() {
                         let is_follow = matches!(pending.order, RedisOrder::Follow(_));

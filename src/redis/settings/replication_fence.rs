@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::try_get_setting;
 use crate::client::{Connector, RedisConnection, RedisReply};
 use crate::info::info_field;
-use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
+use crate::task_context::{TaskContext, WaitInterrupted};
 use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, REPLY_TIMEOUT, SETTINGS_CHECK_INTERVAL, SETTINGS_READ_INTERVAL,
 };
@@ -59,9 +59,19 @@ impl<T: PartialEq> Repetition<T> {
 }
 
 impl ReplicationFence {
-    /// Finds out whether the watched master has its stream user. That must be known before the election
-    /// learns of this master, and orders the local Redis to follow it.
-    pub async fn read_master(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
+    /// Whether a new master has its stream user must be known before the election learns of that master, and
+    /// orders the local Redis to follow it. Later readings must not delay the answer to a probe.
+    pub async fn read_new_master(
+        &mut self,
+        context: &mut TaskContext,
+    ) -> Result<(), WaitInterrupted> {
+        match context.replication.and_then(|info| context.registry.is_fenced(info.replid)) {
+            Some(_) => Ok(()),
+            None => self.read_master(context).await,
+        }
+    }
+
+    async fn read_master(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
         let is_free = !context.is_local() && context.pending_order.is_none();
         let info = context.replication.filter(|it| is_free && it.role == RedisRole::Master);
         let Some((info, connection)) = info.zip(context.connection.clone()) else { return Ok(()) };
@@ -88,7 +98,9 @@ impl ReplicationFence {
     /// Keeps the stream user and the login of the local Redis up to date. A detached Redis keeps its user,
     /// because deleting a user closes its links, and a successor may still need the last bytes.
     pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
-        let Some(info) = context.replication.filter(|_| context.is_local()) else { return Ok(()) };
+        let Some(info) = context.replication.filter(|_| context.is_local()) else {
+            return self.read_master(context).await;
+        };
         if !info.is_detached() && self.users.is_due(&(info.run_id, served_stream(context))) {
             self.set_user(context, served_stream(context)).await?;
         }
@@ -106,12 +118,10 @@ impl ReplicationFence {
     }
 
     /// Gives a Redis that was just promoted its stream user. If that fails, the next poll does it.
-    pub async fn admit_replicas(&mut self, context: &mut TaskContext) {
-        if context.pending_order.is_none() {
-            let _ = self.set_user(context, served_stream(context)).await;
-        }
-        // An acting leader reads the result like any other node.
-        self.users.0.take_if(|_| !context.is_local());
+    pub async fn admit_replicas(context: &mut TaskContext, connection: &RedisConnection) {
+        let own_user = own_user(&context.connector, connection);
+        let update = Box::pin(set_stream_user(connection, &own_user, served_stream(context)));
+        context.wait_during_order(REPLY_TIMEOUT.get(), update).await;
     }
 
     /// Fails if Redis does not reply, so that no order goes on without this step.
@@ -125,11 +135,7 @@ impl ReplicationFence {
         };
         let own_user = own_user(&context.connector, &connection);
         let update = set_stream_user(&connection, &own_user, stream);
-        let result = match context.pending_order {
-            Some(_) => context.await_reply(update).await,
-            None => context.wait_during_order(REPLY_TIMEOUT.get(), Box::pin(update)).await,
-        };
-        let WaitResult::Done(Some(is_allowed)) = result else { return Err(WaitInterrupted) };
+        let is_allowed = context.try_query(update).await?.flatten().ok_or(WaitInterrupted)?;
         let interval =
             if stream.is_some() { SETTINGS_READ_INTERVAL } else { SETTINGS_CHECK_INTERVAL };
         self.users.record((run_id, stream), is_allowed, interval);
