@@ -110,7 +110,8 @@ fn volumes_and_users_survive_an_upgrade_and_a_rollback_in_total_outages() {
 /// The rules of each user. Redis 7.0 lists commands in another order after every start.
 fn read_users(hive: &Hive, host: u8) -> Vec<BTreeSet<String>> {
     let users = query_redis::<Vec<String>>(hive, host, "ACL LIST");
-    users.iter().map(|rules| rules.split(' ').map(str::to_owned).collect()).collect()
+    let lasting = users.iter().filter(|rules| !rules.starts_with("user redis-hive-stream-"));
+    lasting.map(|rules| rules.split(' ').map(str::to_owned).collect()).collect()
 }
 
 /// Kills all three nodes, and starts `hosts` from their volumes with this sidecar.
