@@ -149,7 +149,8 @@ pub(crate) fn compare_by_offset(copies: &[DataCopy], a: &DataCopy, b: &DataCopy)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::default_settings;
+    use crate::examples::{copy, default_settings};
+    use crate::{Epoch, Position, Term, VolumeState};
 
     #[test]
     fn the_oldest_ranking_that_a_peer_or_its_peers_need_is_used() {
@@ -157,14 +158,47 @@ mod tests {
         assert_eq!(ranking_version(&facts), RankingVersion::Current);
         let mut version_with = |host, has_terms, number| {
             facts.hear_member(host, |it| {
-                (it.supports_terms, it.ranking) = (true, 3);
+                (it.supports_terms, it.ranking) = (true, 4);
                 (it.peers_support_terms, it.peers_ranking) = (has_terms, number);
             });
             assert_eq!(peers_ranking(&facts), RankingVersion::Current);
             ranking_version(&facts)
         };
+        assert_eq!(version_with(2, true, 3), RankingVersion::WithStoredCopies);
         assert_eq!(version_with(2, true, 0), RankingVersion::ByTerm);
         assert_eq!(version_with(3, true, 3), RankingVersion::ByTerm);
         assert_eq!(version_with(3, false, 0), RankingVersion::ByOffset);
+    }
+
+    #[test]
+    fn an_older_leader_shows_that_its_record_outranks_its_copy() {
+        let mut facts = Facts::example(default_settings());
+        let master = facts.join_leader(2).master;
+        let term = |data_version| Term { data_version, epoch: Epoch(3) };
+        let mut is_outdated = |ranking, recorded, master_records, version: Option<u16>| {
+            let announced = version.map(|it| Position {
+                lineage: master.lineage,
+                replid: master.replid,
+                term: term(it),
+                offset: 1,
+                epoch: Epoch(3),
+            });
+            facts.hear_member(2, |it| {
+                (it.role, it.ranking) = (NodeRole::Leader, ranking);
+                it.copy = Some(DataCopy { term: Some(term(0)), ..copy(2, None) });
+                it.volume = Some(VolumeState {
+                    recorded,
+                    master_records,
+                    announced,
+                    ..VolumeState::default()
+                });
+            });
+            crate::rules::volume::node_with_outdated_record(&facts).is_some()
+        };
+        assert!(is_outdated(3, true, true, Some(1)) && is_outdated(3, true, false, None));
+        assert!(!is_outdated(3, true, true, Some(0)), "a sound leader");
+        assert!(!is_outdated(3, true, true, None), "a new leader before its first record");
+        assert!(!is_outdated(3, false, false, None), "a leader whose disk fails");
+        assert!(!is_outdated(4, true, false, None), "a leader that repairs itself");
     }
 }

@@ -295,6 +295,37 @@ fn superseded_data_does_not_count_as_a_copy() {
     });
 }
 
+/// The restored data was the master's for a moment, so its record has the new data version. The copy that
+/// replaces that data must not take the version from there (ELECTION 9.13).
+#[test]
+fn the_record_of_a_superseded_restore_raises_no_data_version() {
+    run_scenario(3, super::volumes::durable_volumes, |w| {
+        let [master, loader, _] = super::volumes::start(w);
+        let (_restore, file) = w.restore(loader, 10);
+        w.expect(5 * SEC, "the file is loaded", |w| w.data(loader) == file);
+        let transfer_time = std::mem::replace(&mut w.config.transfer_time, (5 * SEC, 6 * SEC));
+        w.expect(3 * SEC, "the restore is recorded", |w| {
+            w.hosts[loader]
+                .volume
+                .record
+                .as_ref()
+                .is_some_and(|it| it.position.term.restores() == 1)
+        });
+        w.isolate(loader, Ports::Both);
+        w.config.transfer_time = transfer_time;
+        assert!(w.await_write(master, 10 * SEC));
+        let data = w.data(master);
+        if w.rng.chance(1, 2) {
+            w.crash_node(loader);
+            w.start_node(loader);
+        }
+        w.heal_network();
+        w.assert_converges_to(20 * SEC, data);
+        w.run_for(3 * SEC);
+        assert_eq!([A, B, C].map(|host| restores_of(w, host)), [0; 3]);
+    });
+}
+
 /// The person was told that nothing was restored. That stays true if all other copies are lost.
 #[test]
 fn a_restore_that_has_failed_is_not_served_although_all_other_nodes_are_empty() {
