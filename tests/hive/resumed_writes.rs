@@ -208,7 +208,7 @@ fn what_stops_writes_in_a_pause_is_named_and_ends_with_the_pause() {
     let Some((mut hive, _)) = start_persistent(&["--enable-debug-command", "yes"]) else { return };
     type Fault = fn(&mut Hive, u8);
     let faults: [(Fault, Code); 3] = [
-        (|hive, master| query_redis(hive, master, "DEBUG CHANGE-REPL-ID"), Code::Paused),
+        (change_id_behind_plain_links, Code::Paused),
         (|hive, master| hive.kill(master, NodePart::Sidecar), Code::NodeSilent),
         (hide_aof, Code::NotRecorded),
     ];
@@ -228,6 +228,18 @@ fn what_stops_writes_in_a_pause_is_named_and_ends_with_the_pause() {
         resume_failovers(&mut hive, other);
         assert_writes_resume(&mut hive, other);
     }
+}
+
+/// A link of the stream user would end with that user, which repairs this fault even during a pause.
+fn change_id_behind_plain_links(hive: &mut Hive, master: u8) {
+    wait::until("both replicas have connected with the plain login", || {
+        let links: String = query_redis(hive, master, "CLIENT LIST TYPE replica");
+        if links.contains("user=redis-hive-stream-") {
+            query_redis::<()>(hive, master, "CLIENT KILL TYPE replica");
+        }
+        links.matches("user=default").count() == 2
+    });
+    query_redis(hive, master, "DEBUG CHANGE-REPL-ID")
 }
 
 /// Redis keeps writing to its open file, but the sidecar finds no AOF to record.
