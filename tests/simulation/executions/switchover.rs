@@ -532,6 +532,8 @@ fn a_switchover_ignores_a_better_copy_that_the_leader_does_not_reach() {
         w.run_for(3 * SEC);
         w.write_some(leader, 50);
         let sides = [w.data(A), w.data(replica)];
+        // A sidecar that wakes listens first, so it learns of A before it could elect itself.
+        w.freeze_sidecar(replica, 1_500 * MS);
         w.crash_node(leader);
         w.heal_network();
         w.partition(A, replica, Ports::Peer);
