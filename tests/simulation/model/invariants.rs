@@ -162,6 +162,7 @@ pub struct SentTransfer {
     sent_at: Micros,
     /// The run of the master before the switchover.
     old_master: RunId,
+    new_master: RunId,
 }
 
 /// Of all leaderships to whose master any node has forwarded clients, the one that was announced
@@ -380,6 +381,7 @@ impl World {
             to,
             sent_at: self.now,
             old_master: from,
+            new_master: transfer.master.run_id,
         });
     }
 
@@ -610,7 +612,12 @@ impl World {
             known.all(|entry| entry.epoch < transfer.epoch || entry.at < transfer.sent_at)
         };
         let recent = |transfer: &&SentTransfer| {
-            transfer.to == host && self.now - transfer.sent_at < TRANSFER_WINDOW && open(transfer)
+            // If both servers have ended since, a promotion begins with other data, and is no switchover.
+            let is_alive = |run| self.host_of_run(run).is_some_and(|it| self.hosts[it].redis.alive);
+            (is_alive(transfer.old_master) || is_alive(transfer.new_master))
+                && transfer.to == host
+                && self.now - transfer.sent_at < TRANSFER_WINDOW
+                && open(transfer)
         };
         let ordered =
             self.invariants.transfers.iter().rev().find(recent).map(|transfer| transfer.old_master);
