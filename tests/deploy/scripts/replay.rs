@@ -202,7 +202,7 @@ fn the_servers_lose_the_documented_writes_to_hash_fields_that_expire() {
         assert_eq!(run(&mut connection, reads), replies(1, 6), "{name}");
         assert_eq!(run(&mut server.restart(), reads), replies(kept, sum), "{name}");
     }
-    let page = crate::checkout::read_file("docs/reference/redis.md");
+    let page = crate::checkout::read_file("docs/reference/lost-writes.md");
     for words in ["Redis 7.4 to 8.8", "`HPERSIST`", "Valkey 9.0 and 9.1", "`HINCRBY`"] {
         assert!(page.contains(words), "{words}");
     }
