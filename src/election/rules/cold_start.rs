@@ -266,9 +266,12 @@ mod tests {
         };
         let empty = ReplicationInfo { has_backlog: false, keys: 0, ..replication_info(1, Some(2)) };
         facts.local.record_info(empty, facts.now());
-        facts.hear_member(2, |_| {});
+        facts.hear_member(2, |it| it.copy = Some(DataCopy { lineage: None, ..copy(2, Some(1)) }));
+        assert_eq!(answer(&facts), Err(WaitKind::Disks), "unknown data stands in for no disk");
+        let known = DataCopy { lineage: Some(HexId([9; 20])), ..copy(2, Some(1)) };
+        facts.hear_member(2, |it| it.copy = Some(known));
         assert_eq!(answer(&facts), Ok(()), "a running copy needs no disk");
-        let stored = DataCopy { stored: Some(StoredRank::default()), ..copy(2, Some(1)) };
+        let stored = DataCopy { stored: Some(StoredRank::default()), ..known };
         facts.hear_member(2, |it| it.copy = Some(stored));
         assert_eq!(answer(&facts), Err(WaitKind::Disks));
         facts.name_members(["n3".into()].into());
