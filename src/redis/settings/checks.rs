@@ -96,8 +96,8 @@ pub(crate) async fn check_settings(
         memory: info.memory,
         ..LocalRedisStatus::default()
     };
-    // If an earlier sidecar has promoted this Redis, its role does not show how it was started.
-    if status.boot_fence == BootFenceState::Missing && has_received_replicaof(connection).await? {
+    // If an earlier sidecar has promoted or detached this Redis, its role does not show how it was started.
+    if status.boot_fence != BootFenceState::Unknown && has_received_replicaof(connection).await? {
         status.boot_fence = BootFenceState::Unknown;
     }
     if status.boot_fence == BootFenceState::Missing {
