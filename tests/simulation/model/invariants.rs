@@ -552,7 +552,9 @@ impl World {
                 format!("promoted, but {host_name} has a better copy")
             });
         }
-        let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
+        // The proxies forward nothing once their lease has ended.
+        let route =
+            machine.sidecar.as_ref().filter(|it| it.has_lease(self.now)).map(|it| &it.route);
         // A route to the promoted Redis itself loses no writes. A node can still have such a route
         // after the switchover of an acting leader was undone. Nor does a route to a Redis that has ended.
         let master = match route {
