@@ -449,7 +449,7 @@ fn find_writing_master(chaos: &ChaosRun, hosts: &[u8]) -> Option<u8> {
 
 /// Restarts the master's Redis while the sidecar of `suspended` is suspended, and returns the next
 /// master. If that is the same node, the replica's Redis has had its chance to copy it by then.
-/// `None` if the others elect nobody: with `everysec` the restarted copy does not count.
+/// `None` if the others elect no master: with `everysec` the restarted copy does not count.
 pub fn restart_master_unwatched(
     chaos: &mut ChaosRun,
     master: u8,

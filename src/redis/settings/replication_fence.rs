@@ -192,7 +192,7 @@ fn is_allowed(reply: &RedisReply) -> Option<bool> {
     }
 }
 
-/// Deletes all stream users but that of `stream`, and gives that one the passwords of `own_user`. Returns
+/// Gives the user for `stream` the passwords of `own_user`, and deletes all other stream users. Returns
 /// whether Redis has allowed it, or `None` if it did not reply.
 async fn set_stream_user(
     connection: &RedisConnection,
