@@ -865,12 +865,17 @@ async fn check_permissions(
         };
         findings.push(Finding::ok("user", observed));
     }
-    findings.extend((has_fence == Ok(Some(false))).then(|| Finding::warn(
-"user.fence",
-format!("the hive runs without the replication fence, because {user} may not manage ACL users"),
-"while its sidecar is down, a replica can copy any Redis that gets its master's address",
-format!("give {user} these rights on every server: {FENCE_RIGHTS}"),
-)));
+    if has_fence == Ok(Some(false)) {
+        findings.push(Finding::warn(
+            "user.fence",
+            format!(
+                "the hive runs without the replication fence, because {user} may not manage ACL \
+                 users"
+            ),
+            "while its sidecar is down, a replica can copy any Redis that gets its master's address",
+            format!("give {user} these rights on every server: {FENCE_RIGHTS}"),
+        ));
+    }
     findings
 }
 

@@ -109,8 +109,7 @@ impl RedisController {
     /// `id` reports the result, unless a newer order to the same Redis replaces this order.
     ///
     /// The order is repeated while Redis is busy or loading. It fails if Redis does not reply for a
-    /// second. It also fails when its master is no longer
-    /// watched.
+    /// second. It also fails when its master is no longer watched.
     pub fn send_order(&self, id: u64, target: Target, run_id: RunId, order: RedisOrder) {
         let pending = PendingOrder { id, run_id, order, deadline: OrderDeadline::start() };
         if !self.send_command(target, TaskCommand::Order(pending)) {
