@@ -24,7 +24,7 @@ const SETUPS: [Setup; 11] = [
     ("APP", "", ("REDIS_APPENDFSYNC", "everysec")),
     ("APP", "", ("REDIS_PASSWORD_FILE", "")),
     ("APP", "hive", ("REDIS_EXPORTER_LOGIN_FILE", "exporter.json")),
-    ("APP\nUSER \"default\" reset >x ~app:* +get\r", "hive", ("HIVE_USERS_FILE", "users")),
+    ("APP\nUSER \"default\" reset >x ~app:* +get\r", "hive", ("REDIS_MODULES", "")),
     ("APP\nuser default off ~* &* +@all", "hive", ("REDIS_MODULES", "")),
     ("APP\nuser default on >x ~* +@all -@admin -keys", "hive", ("REDIS_MODULES", "")),
     (

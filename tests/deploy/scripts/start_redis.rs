@@ -1115,7 +1115,7 @@ fn a_line_end_after_the_value_of_a_variable_is_dropped() {
         install_script(&container, "bin/module.so", "");
         let run = |end: &str| {
             let mut command = container.command();
-            command.env("REDIS_APPENDFSYNC", "always").env("HIVE_USERS_FILE", "");
+            command.env("REDIS_APPENDFSYNC", "always").env("REDIS_RESTORE_FROM", "");
             command.env("REDIS_MODULES", container.dir.join("bin"));
             command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("exporter.json"));
             let values = command.get_envs().filter(|(name, _)| *name != "PATH");

@@ -42,8 +42,8 @@ impl Pod {
         Pod { redis: None, dir, addr }
     }
 
-    /// Runs the start script with this variable, whose value is a file of the pod.
-    fn restart_redis(&mut self, variable: &str, file: &str) {
+    /// Runs the start script, which writes the login of the exporter to `login.json`.
+    fn restart_redis(&mut self) {
         self.redis = None;
         let mut script = Command::new("/bin/sh");
         script
@@ -53,7 +53,7 @@ impl Pod {
             .env("REDIS_DATA", self.dir.join("data"))
             .env("REDIS_PASSWORD_FILE", self.dir.join("redis-password"))
             .env("HIVE_REDIS_USERNAME", "hive")
-            .env(variable, self.dir.join(file))
+            .env("REDIS_EXPORTER_LOGIN_FILE", self.dir.join("login.json"))
             .stdout(Stdio::null());
         self.redis = Some(ChildGuard::spawn(&mut script));
         wait::until("Redis runs", || self.log_in("default", HIVE_PASSWORD));
@@ -106,7 +106,7 @@ async fn two_applications_get_their_own_users_as_documented() {
     let mounted = pod.dir.join("passwords").display().to_string();
     pod.dir.write("users.acl", users.replace("/etc/redis-hive-passwords", &mounted));
     pod.mount_secret("users-secret.yaml");
-    pod.restart_redis("HIVE_USERS_FILE", "users.acl");
+    pod.restart_redis();
     let (inputs, _reports) = tokio::sync::mpsc::channel(1024);
     let settings = RedisSettings {
         access: RedisAccess::fixed(Some("hive".into()), Some(HIVE_PASSWORD.into())),
@@ -188,9 +188,9 @@ fn the_exporter_gets_a_login_that_only_reads() {
     let target = exporter["REDIS_ADDR"].replace("://", &format!("://{user}@"));
     for (name, server) in installed_servers() {
         let mut pod = Pod::new(&server);
-        pod.restart_redis("REDIS_EXPORTER_LOGIN_FILE", "login.json");
+        pod.restart_redis();
         let passwords: Value = serde_json::from_str(&pod.read("login.json")).expect("JSON");
-        pod.restart_redis("REDIS_EXPORTER_LOGIN_FILE", "login.json");
+        pod.restart_redis();
         let password = passwords[&target].as_str().expect("the password of the target");
         let mut client = pod.log_in(user, password).expect(name);
         for command in ["INFO all", "CONFIG GET *", "LATENCY LATEST"] {

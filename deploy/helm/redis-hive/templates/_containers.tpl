@@ -23,7 +23,7 @@
   {{- $env = append $env (dict "name" "HIVE_PERSISTENCE" "value" "aof") }}
   {{- $env = append $env (dict "name" "REDIS_APPENDFSYNC" "value" .Values.persistence.appendfsync) }}
   {{- end }}
-  {{- with concat $env (include "redis-hive.usersEnv" . | fromYamlArray) .Values.redis.extraEnv }}
+  {{- with concat $env .Values.redis.extraEnv }}
   env:
     {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -22,7 +22,6 @@
 {{- with $secrets }}{{ uniq . | sortAlpha | toJson }}{{ end -}}
 {{- end -}}
 
-{{/* Redis gets the variable too: start-redis.sh then lets the user of the hive change users. */}}
 {{- define "redis-hive.usersEnv" -}}
 {{- if include "redis-hive.userSecrets" . -}}
 - name: HIVE_USERS_FILE

@@ -18,7 +18,6 @@
 #
 # Only for a hive:
 # HIVE_PERSISTENCE     as the sidecar has it: aof keeps the data in REDIS_DATA; off or empty starts without data
-# HIVE_USERS_FILE      as the sidecar has it; if it is set, the user of the hive may change users
 #
 # Only for a cluster:
 # HIVE_NAME, HIVE_SHARD, HIVE_ADVERTISE or POD_IP    as the sidecar has them; required
@@ -71,7 +70,7 @@ is_cluster() { [ -n "${HIVE_SHARD+set}" ]; }
 fail_hive() { if is_cluster; then warn "$1"; else fail "$1"; fi; }
 
 # A file of variables that was saved on Windows leaves a carriage return at the end of each value.
-for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME HIVE_USERS_FILE REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
+for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
     HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES ${HIVE_SHARD+HIVE_NAME HIVE_SHARD HIVE_SHARDS HIVE_SHARDS_FILE \
     HIVE_ADVERTISE POD_IP HIVE_POD_NAME HIVE_SIDE_PORT HIVE_REDIS_TLS HIVE_REDIS_CA HIVE_REDIS_CERT HIVE_REDIS_KEY \
     HIVE_ANNOUNCE_HOSTNAME REDIS_ANNOUNCE_PORT REDIS_PORT REDIS_SERVER REDIS_RESTORE_FROM}; do

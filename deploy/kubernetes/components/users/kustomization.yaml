@@ -27,7 +27,3 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/env/-
         value: {name: HIVE_USERS_FILE, value: /etc/redis-hive-users/users.acl}
-      # With this variable, start-redis.sh lets the user of the hive change users.
-      - op: add
-        path: /spec/template/spec/initContainers/0/env/-
-        value: {name: HIVE_USERS_FILE, value: /etc/redis-hive-users/users.acl}
