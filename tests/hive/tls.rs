@@ -23,7 +23,7 @@ use crate::helpers::checks::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::old_server::{assert_cutover_succeeds, wait_until_following};
-use crate::helpers::servers::{open, query, supports_tls};
+use crate::helpers::servers::{open, query, query_redis, supports_tls};
 use crate::helpers::switchover::switch_over;
 
 /// Starts three nodes with a certificate of this authority. Sidecars and servers read the same
@@ -83,6 +83,10 @@ fn a_hive_with_tls_switches_over_and_fails_over() {
     keys.extend(assert_failover_works(&mut hive, "second"));
     put_with_retry(&hive, 1, "after", "written");
     assert_all_have_keys(&mut hive, 1, &keys);
+    let master = hive.wait_until_stable().master;
+    let stream = hive.info_field(master, "master_replid").expect("a replication id");
+    let links: String = query_redis(&hive, master, "CLIENT LIST TYPE replica");
+    assert_eq!(links.matches(&format!("user=redis-hive-stream-{stream}")).count(), 2, "{links}");
 }
 
 type BlockedClient = JoinHandle<RedisResult<()>>;
