@@ -20,6 +20,7 @@ use crate::helpers::problems::{
     follow_advice, has_problem, problems_with, read_status, wait_for_problem,
 };
 use crate::helpers::servers::{query, query_redis};
+use crate::helpers::volumes::recorded;
 
 const ONE_MEMBER: [&str; 1] = ["--members=n1"];
 const APP_RULE: &str = "user app on >secret ~* &* +@all";
@@ -135,6 +136,36 @@ fn a_default_user_that_is_off_has_all_rights_only_while_redis_loads() {
             assert_eq!(reply == "OK", is_allowed, "{name}: {user_and_command}: {reply}");
         }
     }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_rewrite_and_a_second_start_do_not_hide_a_truncated_aof() {
+    let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
+    let Some(mut hive) = hive_with_volumes("redis-system", &flags, false) else { return };
+    let server = hive.options().redis_server.clone();
+    use_script(&mut hive, &server, "", "");
+    start_members(&mut hive, 3);
+    let master = wait_until_recorded(&mut hive);
+    write_transactions(&hive, master);
+    let (name, dir) = ("appendonly.aof.1.incr.aof", volume(&hive, master).join("appendonlydir"));
+    let length = fs::metadata(dir.join(name)).expect(name).len();
+    wait::until("the master has recorded the writes, and no replica is ahead", || {
+        recorded(&hive, master, &format!("file {name}")) >= Some(length)
+            && (1..=3).all(|it| recorded(&hive, it, "offset") <= recorded(&hive, master, "offset"))
+    });
+
+    restart_all(&mut hive, 3, |hive| {
+        fs::write(dir.join(name), "").unwrap();
+        hive.restart(master, NodePart::Redis);
+        wait::until("Redis runs", || hive.info_field(master, "loading").as_deref() == Some("0"));
+        query_redis::<()>(hive, master, "CONFIG SET replica-serve-stale-data yes");
+        query_redis::<()>(hive, master, "BGREWRITEAOF");
+        wait::until("the truncated file is gone", || !dir.join(name).exists());
+        hive.kill(master, NodePart::Redis);
+    });
+    assert_serves(&mut hive, 4);
+    assert!(hive.sidecar_log(master).contains("record_void"));
 }
 
 #[test]

@@ -169,6 +169,7 @@ fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_dat
         if fault == "truncated and rewritten" {
             cluster.start_part(master, NodePart::Redis);
             rewrite_aof(&cluster, master);
+            cluster.nodes[master].kill(NodePart::Redis);
         }
         cluster.start_all();
         cluster.wait_until_complete();

@@ -4,16 +4,17 @@
 //! the files. The sidecar sees them only afterwards, and would take these changes for writes from
 //! before the restart.
 //!
-//! Each note repeats lines of the record, and says nothing about a later record.
+//! Each note names its record, and says nothing about a later record.
 
 use std::path::Path;
 use std::{fs, io};
 
 use super::aof::{AofFiles, sync_path};
-use super::loading::SCRIPT_NOTES;
 
 /// The script keeps this file through further starts, until the sidecar opens Redis.
 const LAST_WRITE: &str = "start-redis.last-write";
+/// Has a line `SEQUENCE FILE LENGTH` for each start since the record with that sequence number.
+const LENGTHS: &str = "start-redis.lengths";
 
 /// The Unix time of the last write of a client, if it was noted beside the record of this time.
 pub(super) fn last_write(data_dir: &Path, record_time: u64) -> Option<u64> {
@@ -34,20 +35,17 @@ pub fn forget_last_write(data_dir: &Path) -> io::Result<()> {
 
 /// What the AOF lacked of the files in the record with this sequence number.
 pub(super) fn find_loss(data_dir: &Path, sequence: u64, recorded: &AofFiles) -> Option<String> {
-    let text = fs::read_to_string(data_dir.join(SCRIPT_NOTES)).ok()?;
-    numbers(&text, "sequence").find(|it| *it == sequence)?;
+    let text = fs::read_to_string(data_dir.join(LENGTHS)).ok()?;
     let mut noted = recorded.clone();
     for (name, length) in &mut noted.files {
-        *length = numbers(&text, &format!("length {name}")).next().unwrap_or(*length);
+        *length = numbers(&text, &format!("{sequence} {name}")).min().unwrap_or(*length);
     }
     noted.find_loss(recorded)
 }
 
-/// The numbers in the lines with this key. A full disk may have cut off the last line.
+/// The numbers in the lines with this key.
 fn numbers(text: &str, key: &str) -> impl Iterator<Item = u64> {
-    text.split_inclusive('\n').filter_map(move |line| {
-        line.strip_prefix(key)?.strip_prefix(' ')?.strip_suffix('\n')?.parse().ok()
-    })
+    text.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix(' ')?.parse().ok())
 }
 
 #[cfg(test)]
@@ -65,12 +63,12 @@ mod tests {
 
         let recorded = AofFiles { base_number: 1, files: vec![("i1".to_owned(), 500)] };
         for (notes, is_loss) in [
-            ("sequence 8\nsequence 7\nlength i1 499\n", true),
-            ("sequence 8\nlength i1 500\n", false),
-            ("sequence 6\nsequence 7\nlength i1 499\n", false),
-            ("sequence 8\nlength i1 50", false),
+            ("8 i1 499\n7 i1 499\n", true),
+            ("8 i1 500\n", false),
+            ("6 i1 499\n7 i1 499\n", false),
+            ("8 i1 500\n8 i1 499\n8 i1 600\n", true),
         ] {
-            fs::write(dir.join(SCRIPT_NOTES), notes).unwrap();
+            fs::write(dir.join(LENGTHS), notes).unwrap();
             assert_eq!(find_loss(dir, 8, &recorded).is_some(), is_loss, "{notes}");
         }
     }

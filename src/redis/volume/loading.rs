@@ -25,7 +25,7 @@ use crate::task_context::{TaskContext, WaitResult};
 use crate::timing::{REPLY_TIMEOUT, SETTINGS_CHECK_INTERVAL};
 
 /// What `start-redis.sh` leaves for the sidecar, as lines of a kind and a text.
-pub(super) const SCRIPT_NOTES: &str = "start-redis.notes";
+const SCRIPT_NOTES: &str = "start-redis.notes";
 /// The script creates this file. If it still exists at the next start, Redis has not loaded its AOF.
 const SCRIPT_LOADING: &str = "start-redis.loading";
 /// Has the number of the base file of an AOF of which Redis has skipped commands. After a rewrite

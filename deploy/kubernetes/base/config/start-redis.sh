@@ -604,13 +604,26 @@ record_values() { # FIELD
     tr -d '\000' <"$record" | sed -n "s/^$1 \([0-9]*\)\$/\1/p"
 }
 
+# Replaces a file with the output of a command, so that a power cut leaves one of the two versions.
+save_output() { # FILE COMMAND
+    "$2" >"$1.new" && sync "$1.new" && mv -- "$1.new" "$1" && sync "$data" && return 0
+    warn "$1 cannot be written: make room on the volume"
+}
+
+# Prints the lengths that the files of the AOF have had at each start with the present record, after its sequence number.
+aof_lengths() {
+    for sequence in $(record_values sequence); do
+        [ ! -f "$lengths" ] || sed -n "/^$sequence /p" "$lengths" || return 1
+        for file in "$aof".*.aof; do
+            [ ! -f "$file" ] || echo "$sequence ${file##*/} $(bytes_in "$file")" || return 1
+        done
+    done
+}
+
 # What Redis appends or rewrites by itself would hide from the sidecar that a file is shorter than its record says.
 note_lengths() {
-    [ -r "$record" ] || return 0
-    for sequence in $(record_values sequence); do note sequence "$sequence"; done
-    for file in "$aof".*.aof; do
-        [ ! -f "$file" ] || note length "${file##*/} $(bytes_in "$file")"
-    done
+    lengths=$data/start-redis.lengths
+    if [ -r "$record" ]; then save_output "$lengths" aof_lengths; else rm -f -- "$lengths"; fi
 }
 
 warn_of_ignored_aof() { # CURE
@@ -803,8 +816,10 @@ forget_addresses() {
     fail "$nodes cannot be replaced: make room on the volume"
 }
 
-# Prints when each file of the AOF got its last write: by the timestamps of Redis near its end, or else by the file system.
+# Prints the time of the record, and when each file of the AOF got its last write: by the timestamps of Redis near its end,
+# or else by the file system.
 write_times() {
+    record_values time | sed 's/^/time /' || return 1
     for file in "$aof".*.aof "$aof".*.rdb; do
         [ -f "$file" ] || continue
         written=$(tail -c "$mib" "$file" | tr -d '\000\r' | sed -n 's/^#TS:\([0-9]\{10\}\)$/\1/p' | tail -n 1)
@@ -818,9 +833,7 @@ write_times() {
 note_last_write() {
     last_write=$data/start-redis.last-write
     [ -r "$record" ] && [ ! -e "$last_write" ] && [ -n "$(record_values time)" ] || return 0
-    (record_values time | sed 's/^/time /' && write_times) >"$last_write.new" &&
-        sync "$last_write.new" && mv -- "$last_write.new" "$last_write" && sync "$data" && return 0
-    warn "$last_write cannot be written: make room on the volume"
+    save_output "$last_write" write_times
 }
 
 # A Redis with this setting may refuse a bus without TLS by default, and a server without the setting refuses the line.
