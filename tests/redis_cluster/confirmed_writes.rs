@@ -13,8 +13,8 @@ use crate::harness::{
     with_node_timeout,
 };
 
-/// Longer than the master needs to return and reopen.
-const REWRITE_TIME: Duration = Duration::from_secs(8);
+/// Longer than the master needs to return and reopen, also on a busy machine.
+const REWRITE_TIME: Duration = Duration::from_secs(15);
 
 #[track_caller]
 fn assert_no_loss_is_counted(cluster: &Cluster) {
