@@ -416,7 +416,7 @@ with_cluster_problems! {
         see "reference/redis.md#the-start-script";
     MetadataRefused "metadata-refused" Risk
         says "Redis refused CONFIG SET cluster-announce-hostname: {}"
-        means "The sidecar borrows this Redis setting, which a hive does not otherwise use, to store how recent the data is. It cannot do that now. If the sidecar restarts, a Redis with older data could therefore be elected master, which would lose writes."
+        means "The sidecar borrows this Redis setting, which a hive does not otherwise use, to store how recent the data is. It cannot do that now. If the sidecar restarts, a Redis with older data could therefore be elected master, which would lose writes. If the permission was withdrawn while Redis ran, this Redis also cannot log in to a new master, until about a minute after the permission is back."
         advice [ALLOW_CONFIG]
         see "reference/redis.md#the-redis-user-of-the-hive";
     RedisAbsent "redis-absent" Risk

@@ -115,9 +115,11 @@ fn sidecars_forget_the_lineage(chaos: &mut ChaosRun) -> StepResult {
         for setting in ["cluster-announce-hostname", "cluster-announce-ip"] {
             let _ = redis::cmd("CONFIG").arg(("SET", setting, "")).exec(&mut server);
         }
-        redis::cmd("ACL")
-            .arg(("SETUSER", "default", "-config", "+config|get"))
-            .exec(&mut server)?;
+        // A sidecar that never had this right has not set the login of the replication fence either.
+        let mut withdraw = redis::pipe();
+        withdraw.cmd("CONFIG").arg(("SET", "masteruser", "default"));
+        withdraw.cmd("ACL").arg(("SETUSER", "default", "-config", "+config|get"));
+        withdraw.exec(&mut server)?;
     }
     Scenario::run(chaos, None, |it| {
         it.wait("the master moves", |it| {

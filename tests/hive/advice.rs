@@ -3,6 +3,7 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::thread;
+use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
@@ -12,7 +13,7 @@ use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_succeeds, cli_command, create_dir, secret_flag, write_file};
-use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
+use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::problems::{
     advised_command, follow_advice, has_problem, problems_with, read_status, wait_for_problem,
@@ -199,6 +200,33 @@ fn the_rights_in_the_manual_and_the_setting_in_the_message_help() {
                 query_redis::<()>(hive, 1, &format!("CONFIG SET {setting}"));
             }
         });
+    });
+}
+
+/// The replica keeps the login for the stream of its earlier master.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn giving_config_back_lets_a_replica_follow_the_next_master() {
+    let Some(mut hive) = Hive::with_nodes(3) else { return };
+    let master = hive.wait_until_stable().master;
+    let replicas = all_but(master);
+    for host in replicas {
+        query_redis::<()>(&hive, host, "ACL SETUSER default -config +config|get");
+    }
+    hive.kill(master, NodePart::Both);
+    let successor = wait::until("a replica is promoted", || {
+        replicas.into_iter().find(|it| hive.info_field(*it, "role").as_deref() == Some("master"))
+    });
+    wait::until("the login of the other replica is refused", || {
+        let log: Vec<Vec<redis::Value>> = query_redis(&hive, successor, "ACL LOG");
+        log.concat().contains(&redis::Value::BulkString(b"auth".to_vec()))
+    });
+    let replica = replicas[0] + replicas[1] - successor;
+    follow_advice(&mut hive, replica, Code::MetadataRefused, |hive| {
+        for host in replicas {
+            query_redis::<()>(hive, host, "ACL SETUSER default +config");
+        }
+        hive.wait_until_stable_for(Duration::from_secs(90));
     });
 }
 
