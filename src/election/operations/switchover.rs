@@ -219,10 +219,9 @@ impl Election {
 
     /// Steps down for a better connected follower when a switchover is not possible. This node then
     /// ranks last for a while, even if it has more data, because other nodes could not replicate
-    /// from its Redis. It stays if it may be the only node with a confirmed write, or with the data of
-    /// a restore or an import.
+    /// from its Redis. The election only passes over its copy if the other voters have every confirmed write.
     fn step_down_for_reach(&mut self, successor: NodeId, reason: &str) -> Option<RoleChange> {
-        if !self.sync.others_have_confirmed_writes(&self.facts, self.operations.is_restoring_file())
+        if !self.sync.may_step_down_for(&self.facts, successor, self.operations.is_restoring_file())
         {
             return None;
         }

@@ -58,8 +58,8 @@ impl ReachTracker {
 
     /// An eligible follower that is better connected than this leader, and the reason. There are
     /// two measures: how many nodes it reaches, and how many can use its Redis. It must be better
-    /// in one and not worse in the other. The follower that was found last time is preferred,
-    /// because another one would restart the delay before the switchover.
+    /// in one, or reach copies that writes need, and be worse in neither. The follower that was found
+    /// last time is preferred, because another one would restart the delay before the switchover.
     fn find_better_connected_follower(
         &self,
         facts: &Facts,
@@ -88,7 +88,9 @@ impl ReachTracker {
             match (theirs.0 > ours.0, theirs.1 > ours.1) {
                 (true, _) => Some((node, "reaches more nodes")),
                 (_, true) => Some((node, "has a Redis that more nodes can use")),
-                _ => None,
+                _ => {
+                    sync.needs_copies_beyond(facts, node).then_some((node, "reaches more replicas"))
+                }
             }
         });
         // A switchover only works to a follower that can still replicate from the local Redis.

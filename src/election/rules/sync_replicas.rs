@@ -621,9 +621,15 @@ impl SyncReplicas {
                 .is_none()
     }
 
-    /// Whether this leader's followers alone could begin an epoch, so that one of them has every
-    /// confirmed write, and has the data of the last import or restore.
-    pub(crate) fn others_have_confirmed_writes(&self, facts: &Facts, restores_file: bool) -> bool {
+    /// Whether this leader may leave the hive to an election without its copy. A follower must have the
+    /// data of the last import or restore, and the followers alone must be able to begin an epoch, unless
+    /// writes are down without that election too.
+    pub(crate) fn may_step_down_for(
+        &self,
+        facts: &Facts,
+        successor: NodeId,
+        restores_file: bool,
+    ) -> bool {
         let mut others = self.epoch_participants(facts, Epoch(0), facts.settings.me);
         others.retain(|member| member.membership.name != facts.membership.name);
         // Imported data that no follower has yet may exist nowhere else. A file does, and its restore
@@ -633,7 +639,22 @@ impl SyncReplicas {
             copy.is_complete() && data_version(copy.term) >= data_version(facts.master_term())
         };
         let is_copied = restores_file || facts.copies().any(has_restored_data);
-        is_copied && (!self.enabled || copy_shortage(facts, &others).is_none())
+        is_copied
+            && (!self.enabled
+                || copy_shortage(facts, &others).is_none()
+                || self.needs_copies_beyond(facts, successor))
+    }
+
+    /// Whether too few copies confirm the writes of this leader, while this follower, which confirms them,
+    /// can use more servers, including one whose node the leader does not hear.
+    pub(crate) fn needs_copies_beyond(&self, facts: &Facts, follower: NodeId) -> bool {
+        let is_unheard = |node: &NodeId| *node != facts.settings.me && !facts.is_reachable(*node);
+        facts.heartbeat(follower).is_some_and(|it| {
+            it.is_in_sync()
+                && it.sync.copy.counts()
+                && it.usable_peers.iter().any(is_unheard)
+                && it.usable_peers.len() > facts.usable_peers().len()
+        }) && self.status(facts).is_some_and(|it| it.confirming < it.required_copies)
     }
 
     /// Why the voters of this epoch have too few copies; `None` if they have enough. `vote_of` gives

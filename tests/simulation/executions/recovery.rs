@@ -11,7 +11,7 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 use hive_status::problem::Code;
 
 use super::volumes::{durable_volumes, start};
-use super::{leader_first, one_sync_replica};
+use super::{leader_first, one_sync_replica, two_sync_replicas};
 
 /// Fails unless a write through this host succeeds in time, and the master has all earlier ones.
 fn assert_serves_without_loss(w: &mut World, host: usize, seconds: u64) {
@@ -540,4 +540,26 @@ fn a_copy_of_a_stranger_loses_when_its_sidecar_returns() {
             w.assert_converges_without_loss(20 * SEC);
         });
     }
+}
+
+/// The leader keeps its lease with the two followers that it hears, but only one of them has a copy.
+#[test]
+fn a_master_that_reaches_too_few_replicas_moves_to_a_node_that_reaches_more() {
+    let five_members = |config: &mut SimConfig| {
+        two_sync_replicas(config);
+        (config.quorum, config.members, config.write_interval) = (3, 5, 400 * MS);
+    };
+    run_scenario(5, five_members, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        w.run_for(SEC);
+        let master = w.agreed_master().expect("a master");
+        let [sound, hung, far @ ..] = [1, 2, 3, 4].map(|it| (master + it) % 5);
+        far.iter().for_each(|host| w.partition(master, *host, Ports::Both));
+        w.run_up_to(3 * SEC);
+        w.freeze_redis(hung, 100 * SEC);
+        w.run_for(SEC);
+        assert_serves_without_loss(w, sound, 9);
+        w.assert_always(20 * SEC, "the master stays", |w| w.is_master(sound));
+    });
 }
