@@ -168,9 +168,10 @@ impl World {
         let volumes = [volume, &self.hosts[sync.from.0].volume];
         let holds_data = |copy: &Dataset| self.history.is_prefix(redis.data, *copy);
         let is_unsaved = volumes.iter().flat_map(|it| &it.unsaved).any(holds_data);
+        let holds_acked = |copy: &Dataset| self.history.acked_missing_from(redis.data, *copy) == 0;
         let is_everysec = self.config.persistence == Some(Fsync::EverySec);
         if lost > 0
-            && !volumes.iter().flat_map(|it| &it.rescued).any(holds_data)
+            && !volumes.iter().flat_map(|it| &it.rescued).any(holds_acked)
             && !self.excuses(Boundary::UnconfirmedWrites, is_unsaved)
             && !self.excuses(Boundary::DiscardedByPerson, is_stored_replica && is_abandoned)
             && !self.excuses(
