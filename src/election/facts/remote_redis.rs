@@ -347,7 +347,7 @@ impl Facts {
     /// Whether this master has executed the last request of this node, or was not asked yet.
     pub(crate) fn master_answers(&self, master: &Master) -> bool {
         if master.addr == self.settings.redis {
-            return self.local.is_responsive();
+            return self.local.is_responsive() && self.local.run_id() == Some(master.run_id);
         }
         self.watch.of_run(master.run_id).is_none_or(|watched| watched.is_responsive())
     }
@@ -542,7 +542,15 @@ pub(crate) fn master_copy_from(master: &Master, offset: u64, keys: u64, bytes: u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::MASTER;
+    use crate::examples::{MASTER, default_settings};
+
+    #[test]
+    fn a_restarted_local_redis_does_not_answer_for_the_master() {
+        let mut facts = Facts::example(default_settings());
+        let master = facts.join_leader(1).master;
+        assert!(facts.master_answers(&master));
+        assert!(!facts.master_answers(&Master { run_id: HexId([7; 20]), ..master }));
+    }
 
     #[test]
     fn another_process_at_the_watched_address_is_not_the_master() {
