@@ -563,12 +563,19 @@ impl World {
             }
             _ => None,
         };
+        // Without a quorum, that node may reach another side of a split brain and use its master. If the
+        // winner is empty, that node may also still wait for the other side, by its own `--bootstrap-timeout`.
+        let is_with_other_side = |master| {
+            self.config.quorum < 2
+                && (self.net.is_stable(self.now, other, master, 0) || !winner.is_complete())
+                && self.excuses_ignorance(host, master)
+        };
         // In a switchover the old master accepts no more writes, so routes to it are harmless.
-        if let Some(master) = master.filter(|it| self.hosts[*it].redis.alive && predecessor.is_none())
+        if let Some(master) =
+            master.filter(|it| self.hosts[*it].redis.alive && predecessor.is_none())
             && !self.excuses_missing_vote(host, other)
             && !self.excuses_order_by_hand(master)
-// That node may also reach another side of a split brain, and use its master.
-            && !(self.config.quorum < 2 && self.net.is_stable(self.now, other, master, 0) && self.excuses_ignorance(host, master))
+            && !is_with_other_side(master)
         {
             self.record_violation("INV-31", host, || {
                 format!("promoted, but {host_name} has its route open")
