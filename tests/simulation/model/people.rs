@@ -17,6 +17,8 @@ use crate::world::{MS, SEC, World, host_name};
 pub struct People {
     /// A person has started the hive although `status` said that this may lose writes.
     pub gave_up_writes: bool,
+    /// The members that a running `start-without` names.
+    pub(crate) named: Vec<usize>,
     /// The lineages of the volumes that came from outside.
     pub(crate) foreign_lineages: Vec<u32>,
     /// The rescued copies on the volumes that were lost or taken away.
@@ -61,7 +63,9 @@ impl World {
         for other in named {
             self.allow_discarding(*other, Boundary::DiscardedByPerson);
         }
+        self.people.named = named.into();
         self.run_until(10 * SEC, |w| w.admin_result(token).is_some());
+        self.people.named.clear();
         let text = self.invariants.admin_requests[token as usize - 1].text.clone();
         (self.admin_result(token).unwrap_or(AdminResult::Failed), text)
     }

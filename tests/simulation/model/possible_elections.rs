@@ -25,7 +25,11 @@ impl World {
     pub(crate) fn check_possible_elections(&mut self) {
         let Some(write) = self.protected_write else { return };
         let is_beyond_limit = self.members_without_memory() > self.config.sync_replicas as usize;
-        if self.excuses(Boundary::LostCopies, is_beyond_limit) {
+        // A master that is being discarded acknowledges writes until it learns of that.
+        let is_discarded = self.people.named.iter().any(|host| self.is_master(*host));
+        if self.excuses(Boundary::LostCopies, is_beyond_limit)
+            || self.excuses(Boundary::DiscardedByPerson, is_discarded)
+        {
             self.protected_write = None;
         } else if let Some((winner, voters)) = self.election_without(write) {
             for host in 0..self.hosts.len() {
