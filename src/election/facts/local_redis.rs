@@ -48,6 +48,8 @@ pub(crate) struct LocalRedis {
     /// The master's copy when the last full sync began. It only decides whether an election waits for
     /// the load, and says nothing about the copy afterwards (rule 2.2).
     sync_source: Option<DataCopy>,
+    /// The newest term that any copy has reported for the stream of this master, and since when.
+    reported_term: Option<(Term, Time)>,
     /// Set while Redis has only loaded its copy from the volume (rule 9.3).
     stored: Option<StoredRank>,
     admission: Admission,
@@ -465,6 +467,18 @@ impl LocalRedis {
     /// Sets the term of the copy, unless it already has a later one.
     pub(crate) fn raise_term(&mut self, term: Option<Term>) {
         self.streams.set_term(self.term().max(term));
+    }
+
+    /// Gives a master the term that others report for its stream, once it has been read again. Beside an earlier
+    /// offset, that term would pass to every copy that contains this offset (rule 2.6).
+    pub(super) fn raise_term_when_read(&mut self, term: Option<Term>, now: Time) {
+        let known = self.reported_term.filter(|(known, _)| Some(*known) == term);
+        self.reported_term = known.or(term.map(|term| (term, now)));
+        // A copy without a term already ranks like the newest one.
+        if self.term().is_none() || known.is_some_and(|(_, since)| self.read_since(since).is_some())
+        {
+            self.raise_term(term);
+        }
     }
 
     /// Notes that the master had this offset in this term at the time `at`, so that the local copy

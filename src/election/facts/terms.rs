@@ -49,7 +49,7 @@ impl Facts {
         let Some(DataCopy { info, in_sync, lineage, .. }) = own else { return };
         let newest = self.term_of_stream(info.run_id, info.replid, None);
         if info.role == RedisRole::Master {
-            self.local.raise_term(newest);
+            self.local.raise_term_when_read(newest, self.now());
         }
         let term = self.local.term().or_else(|| self.has_missed_restore(&info).then(Term::default));
         // Versions 0.3.0 and 0.4.0 could lose the data version of a running hive, which its records kept (rule 9.13).

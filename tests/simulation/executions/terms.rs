@@ -282,3 +282,23 @@ fn a_node_reads_the_term_of_a_leader_that_it_only_hears_through_a_peer() {
         w.assert_converges_to(8 * SEC, expected);
     });
 }
+
+/// The sidecar that wakes still has an `INFO` from before the acting leader's epoch. With that epoch as its
+/// term, every copy that contains this old position would rank like the newest one.
+#[test]
+fn a_sidecar_that_wakes_gives_no_new_term_to_an_old_offset() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let copy = |w: &World, host| w.running_sidecar(host).election.local_copy().0;
+        let before = copy(w, A).expect("a copy").term;
+        w.freeze_sidecar(A, 100 * SEC);
+        w.start_writers();
+        w.expect(3 * SEC, "B has a later term", |w| copy(w, B).is_some_and(|it| it.term > before));
+        w.run_for(300 * MS);
+        w.freeze_redis(A, 100 * SEC);
+        w.thaw_sidecar(A);
+        w.assert_always(SEC, "A keeps its term", |w| {
+            copy(w, A).is_some_and(|it| it.term == before)
+        });
+    });
+}
