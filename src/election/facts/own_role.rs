@@ -1,5 +1,7 @@
 //! The role of this node as the rules see it. `roles/role.rs` decides when it changes.
 
+use core::mem;
+
 use crate::facts::Facts;
 use crate::{Epoch, Leadership, Master, NodeRole, ReplId, Term, Time, WallTime};
 
@@ -10,6 +12,9 @@ pub(crate) struct OwnRole {
     since: Time,
     last_leadership: Option<Leadership>,
     leader_lost_at: Time,
+    /// Whether a replica has been in sync since then.
+    was_replicated: bool,
+    outage_since: Time,
     /// Whether the previous role was `Starting`.
     has_just_started: bool,
     leaderless_since: WallTime,
@@ -36,6 +41,9 @@ impl Facts {
         match leadership {
             Some(_) => (role.last_leadership, role.is_needed) = (leadership, false),
             None => role.leader_lost_at = now,
+        }
+        if leadership.is_none() && (mem::take(&mut role.was_replicated) || role.has_just_started) {
+            role.outage_since = now;
         }
     }
 
@@ -65,6 +73,8 @@ impl OwnRole {
             since: now,
             last_leadership: None,
             leader_lost_at: now,
+            was_replicated: false,
+            outage_since: now,
             has_just_started: false,
             leaderless_since: wall,
             epoch: (Epoch(0), now),
@@ -141,6 +151,16 @@ impl OwnRole {
 
     pub(crate) fn epoch_since(&self) -> Time {
         self.epoch.1
+    }
+
+    pub(super) fn record_replicated(&mut self) {
+        self.was_replicated = true;
+    }
+
+    /// When this node started, or lost the last leader whose master had a replica in sync. A master that
+    /// exits before that, as on a full disk, has ended no outage.
+    pub(crate) fn outage_since(&self) -> Time {
+        self.outage_since
     }
 
     /// The term that this node has tracked for this stream, if it leads with its master.

@@ -23,6 +23,7 @@ impl Facts {
         let Some(leadership) = self.leadership() else { return };
         let since = self.role.epoch_since();
         if self.has_in_sync_replica(&leadership) || confirmed_alone && self.has_local_master() {
+            self.role.record_replicated();
             let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
             if read_in_epoch && self.local.run_id() == Some(leadership.master.run_id) {
                 let term = self.local.term().unwrap_or_default();

@@ -91,7 +91,7 @@ pub(crate) fn time_to_start(
     arrivals.sort_unstable();
     let met_at = *arrivals.get((facts.settings.quorum as usize).checked_sub(2)?)?;
     let left = MISSING_VOLUMES_TIMEOUT
-        .saturating_sub(facts.elapsed(met_at.max(facts.role.leader_lost_at())));
+        .saturating_sub(facts.elapsed(met_at.max(facts.role.outage_since())));
     is_enough.then_some(if ablated!(facts, volume_starts_at_once) { Duration::ZERO } else { left })
 }
 

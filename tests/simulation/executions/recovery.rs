@@ -563,3 +563,18 @@ fn a_master_that_reaches_too_few_replicas_moves_to_a_node_that_reaches_more() {
         w.assert_always(20 * SEC, "the master stays", |w| w.is_master(sound));
     });
 }
+
+/// The best volume is full, so its Redis exits at the first write each time that it is elected.
+#[test]
+fn a_master_that_keeps_exiting_does_not_restart_the_wait_for_its_volume() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, second, third] = start(w);
+        w.write_some(master, 5);
+        w.kill_all();
+        w.hosts[master].volume.is_full = true;
+        [second, third].iter().for_each(|it| w.block_redis_port(*it, master, PathState::Refused));
+        w.start_hosts(&[master, second, third]);
+        w.start_writers();
+        assert_serves_without_loss(w, second, VOLUME_WAIT / SEC + 5);
+    });
+}
