@@ -14,12 +14,23 @@ use crate::facts::Facts;
 use crate::rules::{PauseState, SyncReplicas};
 use crate::{DataCopy, Master, ReplId, RunId, VolumeOrder, VolumeResult, WriteLevel, lost_bytes};
 
+/// How much of the local copy another one is known to contain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Contained {
+    #[default]
+    Unknown,
+    /// All up to its position. The files of a stored copy may have more than their record says.
+    Position,
+    /// All that the master of its stream has sent.
+    Stream,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct RescueState {
     /// The Redis processes that had a copy of the local lineage while the local Redis was detached,
-    /// and whether their stored copies contained the local one. A promotion gives them a new
+    /// and how much of it their stored copies contained. A promotion gives them a new
     /// stream, and `start-without` a new lineage, after which nothing else shows either.
-    related_runs: BTreeMap<RunId, bool>,
+    related_runs: BTreeMap<RunId, Contained>,
     /// The stored copy has confirmed writes of later epochs than the running hive has had.
     has_diverged: bool,
     /// The position of the copy when its rescue was last ordered, and how that has ended.
@@ -39,7 +50,12 @@ impl RescueState {
                 self.related_runs.remove(&copy.info.run_id);
             } else if copy.lineage.is_some() && copy.lineage == own.lineage {
                 let contained = self.related_runs.entry(copy.info.run_id).or_default();
-                *contained = if copy.stored.is_some() { contains } else { *contained };
+                *contained = match copy.stored {
+                    None => *contained,
+                    Some(_) if !contains => Contained::Unknown,
+                    Some(stored) if stored.was_master => Contained::Stream,
+                    Some(_) => Contained::Position,
+                };
             }
         }
     }
@@ -104,26 +120,31 @@ impl RescueState {
         let Some(master) = master else { return !own.is_running() };
         // The files of a master have more than its record says.
         let was_master = own.stored.is_some_and(|stored| stored.was_master);
+        let needed = if own.is_running() { Contained::Position } else { Contained::Stream };
         let recorded = facts.volume.record().map(|record| record.writes);
         (own.is_unknown() || recorded.max(Some(facts.write_level())) > Some(WriteLevel::Unwritten))
-            && (was_master || !self.is_contained(facts, &own, master))
+            && (was_master || self.contained(facts, &own, master) < needed)
     }
 
-    fn is_contained(&self, facts: &Facts, own: &DataCopy, master: &Master) -> bool {
-        // A replica cannot be ahead in its master's stream, even if it was read later.
-        let is_contained = facts.copy_of_master(master).is_some_and(|theirs| {
-            own.info.replid == theirs.info.replid
-                || (own.info.shares_replid(&theirs.info)
-                    && lost_bytes(&own.info, &theirs.info) == 0)
-        });
-        is_contained || self.related_runs.get(&master.run_id) == Some(&true)
+    fn contained(&self, facts: &Facts, own: &DataCopy, master: &Master) -> Contained {
+        let contained = match facts.copy_of_master(master).map(|it| it.info) {
+            // A replica cannot be ahead in its master's stream, even if it was read later.
+            Some(theirs) if own.info.replid == theirs.replid => Contained::Stream,
+            Some(theirs)
+                if own.info.shares_replid(&theirs) && lost_bytes(&own.info, &theirs) == 0 =>
+            {
+                Contained::Position
+            }
+            _ => Contained::Unknown,
+        };
+        contained.max(self.related_runs.get(&master.run_id).copied().unwrap_or_default())
     }
 
     /// Whether the files must stay until their rescue has succeeded. A node confirms no write beyond the
     /// position of its copy, so a master that contains that position has them all.
     fn must_succeed(&self, facts: &Facts, own: &DataCopy, master: Option<&Master>) -> bool {
         let may_lack_confirmed = facts.settings.sync_replicas > 0
-            && master.is_none_or(|master| !self.is_contained(facts, own, master))
+            && master.is_none_or(|master| self.contained(facts, own, master) < Contained::Position)
             && !facts.is_named(&facts.membership.name);
         may_lack_confirmed || self.must_keep(facts, own, master)
     }
@@ -190,7 +211,7 @@ mod tests {
         facts.join_leader(2);
         assert!(facts.local.actual_copy().is_some_and(|own| own.info.link_up && !own.in_sync));
         let mut rescue = RescueState::default();
-        rescue.related_runs.insert(copy(3, None).info.run_id, true);
+        rescue.related_runs.insert(copy(3, None).info.run_id, Contained::Stream);
         rescue.refresh_related_runs(&facts);
         assert!(rescue.related_runs.is_empty());
     }

@@ -578,3 +578,32 @@ fn a_master_that_keeps_exiting_does_not_restart_the_wait_for_its_volume() {
         assert_serves_without_loss(w, second, VOLUME_WAIT / SEC + 5);
     });
 }
+
+/// Both volumes that have confirmed the last writes are lost. A third one has these writes too, but its
+/// sidecar was dead, so its record is older than that of the winner.
+#[test]
+fn writes_beyond_the_record_of_a_replica_are_rescued() {
+    let five_members = |config: &mut SimConfig| {
+        durable_volumes(config);
+        (config.quorum, config.members) = (3, 5);
+    };
+    run_scenario(5, five_members, |w| {
+        w.start_sync_hive();
+        let master = w.agreed_master().expect("a master");
+        let [second, unrecorded, behind @ ..] = [1, 2, 3, 4].map(|it| (master + it) % 5);
+        w.write_some(master, 5);
+        w.crash_sidecar(unrecorded);
+        w.write_some(master, 5);
+        w.run_for(100 * MS);
+        behind.iter().for_each(|host| w.crash_node(*host));
+        w.start_sidecar(behind[0]);
+        w.write_some(master, 5);
+        w.run_for(10 * MS);
+        let data = w.data(unrecorded);
+        w.kill_all();
+        [master, second].iter().for_each(|host| w.lose_volume(*host));
+        w.start_all(10 * MS);
+        w.expect(20 * SEC, "all follow", World::copies_equal);
+        assert!(w.hosts[unrecorded].volume.rescued.contains(&data));
+    });
+}
