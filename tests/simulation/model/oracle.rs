@@ -6,7 +6,7 @@
 //! 3. No more is lost than `docs/start/modes.md` allows, or `status` has said. Acknowledged data that
 //!    is on some volume stays on some volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hive_election::AdminResult;
 use hive_status::problem::{Code, Problem};
@@ -60,6 +60,8 @@ pub(crate) struct Oracle {
     has_planted_fault: bool,
     /// The members that have lost their data, until they have it again by their own `status`.
     without_data: BTreeSet<usize>,
+    /// What each volume had when its sidecar last watched a running copy. It has confirmed no more.
+    watched_files: BTreeMap<usize, Dataset>,
     /// A Redis without a copy has become the master, so others may hold another data set.
     has_started_empty: bool,
     /// The writes that the hive need not serve any more.
@@ -79,6 +81,7 @@ impl Oracle {
             mode: case.mode,
             has_planted_fault: case.ablation.is_some(),
             without_data: BTreeSet::new(),
+            watched_files: BTreeMap::new(),
             has_started_empty: false,
             excused: BTreeSet::new(),
             erased: BTreeSet::new(),
@@ -132,7 +135,8 @@ impl Oracle {
         let (copies, on_volumes) = (self.copies(), self.on_volumes());
         fault(&mut self.world);
         self.observe();
-        let (world, destroyed) = (&self.world, self.writes_only_in(&copies, &self.copies()));
+        let (world, destroyed) =
+            (&self.world, self.writes_only_in(&copies, &self.confirmed_copies()));
         let is_too_many = self.without_data.len() > world.config.sync_replicas as usize;
         let boundary = match self.mode {
             Mode::Available => Boundary::UnconfirmedWrites,
@@ -150,6 +154,9 @@ impl Oracle {
 
     fn observe(&mut self) {
         for host in self.data_members() {
+            if let Some(data) = self.memory(host).filter(|_| self.world.is_awake(host)) {
+                self.watched_files.insert(host, data);
+            }
             if self.has_lost_data(host) {
                 self.without_data.insert(host);
             } else if self.without_data.contains(&host) && self.has_data_again(host) {
@@ -214,6 +221,15 @@ impl Oracle {
     /// The copies from which the hive could serve.
     fn copies(&self) -> Vec<Dataset> {
         let files = self.world.hosts.iter().map(|host| host.volume.files);
+        self.data_members().into_iter().filter_map(|host| self.memory(host)).chain(files).collect()
+    }
+
+    /// The same without the writes that have reached a volume unwatched, of which no election can know.
+    fn confirmed_copies(&self) -> Vec<Dataset> {
+        let files = self.watched_files.iter().map(|(host, watched)| {
+            let files = self.world.hosts[*host].volume.files;
+            if self.world.history.is_prefix(*watched, files) { *watched } else { files }
+        });
         self.data_members().into_iter().filter_map(|host| self.memory(host)).chain(files).collect()
     }
 
