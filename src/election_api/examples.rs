@@ -162,6 +162,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         min_replicas: 0,
         lowest_min_replicas: 0,
         master_replicas: None,
+        master_demoted: false,
         election_timestamp: WallTime(0),
         paused: false,
         taken_over: false,

@@ -50,6 +50,8 @@ pub struct ElectionStatus {
     pub lowest_min_replicas: u32,
     /// The replicas that are connected to the master, if that is remote and has reported them.
     pub master_replicas: Option<u32>,
+    /// The master is remote, and has last reported that it is a replica.
+    pub master_demoted: bool,
     /// When this node last lost its leader.
     pub election_timestamp: WallTime,
     pub paused: bool,

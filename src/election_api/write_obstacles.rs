@@ -101,7 +101,8 @@ impl ElectionStatus {
             obstacles.extend(
                 connected.map(|connected| WriteObstacle::TooFewConnected { connected, required }),
             );
-            false
+            // A switchover demotes the master too, but holds the clients first.
+            self.master_demoted && matches!(self.route, Route::Forward { .. })
         };
         obstacles.extend(refuses.then_some(WriteObstacle::MasterRefuses(master.addr.ip)));
         obstacles
@@ -225,6 +226,15 @@ mod tests {
         view.volume = Some(VolumeStatus::default());
         assert_eq!(view.write_obstacles(FACTS), unrecorded(&[1]));
         assert_eq!(view.write_obstacles(WriteFacts { fsyncs_always: false, ..FACTS }), []);
+    }
+
+    #[test]
+    fn a_demoted_master_without_a_sidecar_refuses_writes() {
+        let mut view = election_status(3, 2);
+        view.peers[0].reachable = false;
+        assert_eq!(view.write_obstacles(FACTS), []);
+        view.master_demoted = true;
+        assert_eq!(view.write_obstacles(FACTS), [MasterRefuses(node_id(2).ip)]);
     }
 
     #[test]

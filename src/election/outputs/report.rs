@@ -226,6 +226,7 @@ impl Election {
             min_replicas: self.min_replicas.on_local_redis(facts),
             lowest_min_replicas: min_replicas::lowest_at_master(facts),
             master_replicas: facts.watch.info().map(|(info, _)| info.replicas),
+            master_demoted: facts.watch.info().is_some_and(|(it, _)| it.role != RedisRole::Master),
             election_timestamp: facts.role.leaderless_since(),
             paused: self.pause.is_on(),
             taken_over: self.pause.is_taken_over(),
