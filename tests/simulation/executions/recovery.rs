@@ -580,7 +580,7 @@ fn a_master_that_keeps_exiting_does_not_restart_the_wait_for_its_volume() {
 }
 
 /// Both volumes that have confirmed the last writes are lost. A third one has these writes too, but its
-/// sidecar was dead, so its record is older than that of the winner.
+/// sidecar was dead, so its record is older than the winner's record.
 #[test]
 fn writes_beyond_the_record_of_a_replica_are_rescued() {
     let five_members = |config: &mut SimConfig| {
