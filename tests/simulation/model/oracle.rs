@@ -135,9 +135,10 @@ impl Oracle {
         let (copies, on_volumes) = (self.copies(), self.on_volumes());
         fault(&mut self.world);
         self.observe();
-        let (world, destroyed) =
-            (&self.world, self.writes_only_in(&copies, &self.confirmed_copies()));
+        let world = &self.world;
         let is_too_many = self.without_data.len() > world.config.sync_replicas as usize;
+        let remaining = if is_too_many { self.confirmed_copies() } else { self.copies() };
+        let destroyed = self.writes_only_in(&copies, &remaining);
         let boundary = match self.mode {
             Mode::Available => Boundary::UnconfirmedWrites,
             Mode::Durable | Mode::Persistent => Boundary::LostCopies,
