@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use hive_election::frame::Heartbeat;
-use hive_election::{LineageId, Message, NodeRole, ReplId, RunId, Term};
+use hive_election::{DataCopy, LineageId, Message, NodeRole, RedisRole, ReplId, RunId, Term};
 
 use crate::world::World;
 
@@ -31,11 +31,13 @@ impl World {
     pub(crate) fn record_reported_rank(&mut self, host: usize, message: &Message) {
         let is_confirmation = matches!(message, Message::MarkerAck(_));
         if (is_confirmation || matches!(message, Message::Vote(_)))
-            && let Some(rank) = self.reported_rank(host)
+            && let Some(copy) = self.reported_copy(host)
+            && let Some(term) = copy.term
             && let Some(floor) = self.invariants.ranks.floors.get_mut(&host)
         {
-            floor.in_memory = rank;
-            floor.confirmed = if is_confirmation { rank.1.0 } else { floor.confirmed };
+            let offset = if is_confirmation { confirmed_offset(&copy) } else { copy.offset };
+            floor.in_memory = (copy.info.run_id, (term, offset));
+            floor.confirmed = if is_confirmation { term } else { floor.confirmed };
         }
     }
 
@@ -86,13 +88,19 @@ impl World {
     }
 
     fn reported_rank(&self, host: usize) -> Option<(RunId, (Term, u64))> {
-        let copy = self.hosts[host]
-            .sidecar
-            .as_ref()?
-            .election
-            .local_copy()
-            .0
-            .filter(|it| it.is_complete())?;
+        let copy = self.reported_copy(host)?;
         Some((copy.info.run_id, (copy.term?, copy.offset)))
     }
+
+    fn reported_copy(&self, host: usize) -> Option<DataCopy> {
+        self.hosts[host].sidecar.as_ref()?.election.local_copy().0.filter(DataCopy::is_complete)
+    }
+}
+
+/// A marker is confirmed without a tick, so the offset of the copy may still include what was written
+/// after a person promoted it. The marker came before that.
+fn confirmed_offset(copy: &DataCopy) -> u64 {
+    let is_promoted_by_hand = copy.info.role == RedisRole::Master && !copy.in_sync;
+    let fork = copy.info.second_offset.checked_sub(1).filter(|_| is_promoted_by_hand);
+    fork.map_or(copy.offset, |fork| fork.min(copy.offset))
 }
