@@ -189,7 +189,11 @@ impl Facts {
     /// Whether this leadership has ended: its leader has stepped down, or was restarted.
     pub(crate) fn has_ended(&self, leadership: &Leadership) -> bool {
         self.step_downs.has_ended(leadership)
-            || self.peers.is_stale_incarnation(leadership.leader, leadership.incarnation)
+            || self.peers.is_stale_incarnation(
+                leadership.leader,
+                leadership.incarnation,
+                self.now(),
+            )
     }
 
     /// Notes the end of a long suspension. Replies to frames before `first_seq` are outdated.
@@ -423,10 +427,16 @@ impl KnownPeers {
         self.replaced.contains(&(node, incarnation))
     }
 
-    /// Whether this incarnation is known to have ended.
-    pub(crate) fn is_stale_incarnation(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let other = self.map.get(&node).is_some_and(|peer| peer.incarnation != incarnation);
-        other || self.replaced.contains(&(node, incarnation))
+    /// Whether this incarnation is known to have ended. Incarnations have no order, so another one that
+    /// has fallen silent proves nothing: it may be the earlier of the two.
+    pub(crate) fn is_stale_incarnation(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        now: Time,
+    ) -> bool {
+        let other = self.heard(node, now).is_some_and(|peer| peer.incarnation != incarnation);
+        other || self.was_replaced(node, incarnation)
     }
 
     pub(crate) fn dead_since(&self, node: NodeId) -> Option<Time> {
@@ -717,7 +727,7 @@ mod tests {
         assert!(!peers.accept(&frame(1, 10), Time(2)));
         assert!(
             peers.was_replaced(NODE_2, Incarnation(1))
-                && !peers.is_stale_incarnation(NODE_2, Incarnation(2))
+                && !peers.is_stale_incarnation(NODE_2, Incarnation(2), Time(2))
         );
         assert_eq!(peers.recent_deaths(NODE_2, Time(2), TIMEOUT), 1);
     }

@@ -152,7 +152,7 @@ fn leader_loss_reason(facts: &Facts, leadership: &Leadership) -> Option<(Cause, 
     if facts.step_downs.has_ended(leadership) {
         return Some((Cause::LeaderSteppedDown, format!("{leader} stepped down")));
     }
-    if facts.peers.is_stale_incarnation(leader, leadership.incarnation) {
+    if facts.peers.is_stale_incarnation(leader, leadership.incarnation, facts.now()) {
         return Some((Cause::LeaderRestarted, format!("{leader} was restarted or replaced")));
     }
     if let Some(peer) = facts.heard(leader) {
@@ -164,9 +164,9 @@ fn leader_loss_reason(facts: &Facts, leadership: &Leadership) -> Option<(Cause, 
     let dead_since = facts.peers.dead_since(leader);
     let heard_indirectly = facts.reachable().any(|(_, peer, heartbeat)| {
         dead_since.is_none_or(|dead_since| peer.heartbeat_at > dead_since)
-            && facts
-                .leadership_heard_by(peer, heartbeat)
-                .is_some_and(|other| other.leader == leader && other.epoch >= leadership.epoch)
+            && facts.leadership_heard_by(peer, heartbeat).is_some_and(|other| {
+                other.holder() == leadership.holder() && other.epoch >= leadership.epoch
+            })
     });
     (!heard_indirectly).then(|| (Cause::LeaderSilent, format!("{leader} is silent or gone")))
 }

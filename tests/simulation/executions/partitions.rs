@@ -86,6 +86,50 @@ fn two_leaders_resolve_the_split_brain_through_a_third_node() {
     });
 }
 
+/// A remembers an earlier incarnation of C, which says nothing about the one that B hears now.
+#[test]
+fn a_leader_that_restarted_behind_a_broken_link_is_still_a_rival() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.isolate(C, Ports::Both);
+        w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.crash_sidecar(C);
+        w.start_sidecar(C);
+        w.expect(15 * SEC, "C leads again", |w| w.leads(C));
+        w.write_some(A, 5);
+        w.heal_network();
+        w.partition(A, C, Ports::Peer);
+        w.expect(3 * SEC, "one leader remains", |w| w.agreed_leader().is_some());
+    });
+}
+
+/// C hears the leader only through B.
+#[test]
+fn a_leader_that_restarted_behind_a_broken_link_is_followed() {
+    run_scenario(3, default_config, |w| restart_behind_broken_link(w, PathState::Open));
+}
+
+/// C also misses that B was without a leader in between.
+#[test]
+fn a_leader_that_restarted_behind_a_broken_link_unnoticed_is_followed() {
+    run_scenario(3, default_config, |w| restart_behind_broken_link(w, PathState::Dropped));
+}
+
+fn restart_behind_broken_link(w: &mut World, from_b_to_c: PathState) {
+    w.start_hive();
+    w.partition(A, C, Ports::Peer);
+    w.run_for(1_500 * MS);
+    w.set_path(B, C, Ports::Peer, from_b_to_c);
+    w.crash_sidecar(A);
+    w.start_sidecar(A);
+    w.run_for(700 * MS);
+    w.set_path(B, C, Ports::Peer, PathState::Open);
+    w.expect(5 * SEC, "all follow the new sidecar", |w| {
+        let leadership = |host| w.running_sidecar(host).observed.leadership;
+        w.agreed_leader() == Some(A) && leadership(C) == leadership(A)
+    });
+}
+
 /// Two leaders meet. Only the loser's clients may be disconnected: the winner's master stays, so
 /// its sessions must continue.
 #[test]
