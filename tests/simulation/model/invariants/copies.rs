@@ -44,8 +44,8 @@ impl World {
             }
             self.record_promoted_data(host);
             let data = self.data(host);
-            let contained = self.contained_term(data).map(|term| (host, (data, term)));
-            self.invariants.promoted_terms.extend(contained);
+            let contained = self.contained_term(data).max(self.contained_lost_term(host));
+            self.invariants.promoted_terms.extend(contained.map(|term| (host, (data, term))));
             let old = self.predecessor(host);
             (0..self.hosts.len()).for_each(|other| self.check_promotion(host, other, old));
             if let Some(old) = old {
@@ -235,6 +235,19 @@ impl World {
         let contained =
             self.known_terms().filter(|(other, _)| self.history.is_prefix(*other, data));
         contained.map(|(_, term)| term).max()
+    }
+
+    /// A node may still report the copy of a Redis that has ended. Returns the newest term among such
+    /// reports whose offset the Redis of this host has reached in the same stream.
+    fn contained_lost_term(&self, host: usize) -> Option<Term> {
+        let redis = &self.hosts[host].redis;
+        let terms = self.hosts.iter().filter_map(|machine| {
+            let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
+            let has_ended = !machine.redis.alive || machine.redis.run_id != copy.info.run_id;
+            let is_contained = copy.info.replid == redis.replid && copy.offset <= redis.offset;
+            copy.term.filter(|_| has_ended && is_contained && copy.is_complete())
+        });
+        terms.max()
     }
 
     /// The data of each complete copy whose node knows its term.
