@@ -761,17 +761,12 @@ fn deferral_timeout(facts: &Facts, best: &CandidateRank) -> Option<Duration> {
     if loading && facts.peers.is_load_progressing(best.node, facts.now(), LOAD_STALL_TIMEOUT) {
         return None;
     }
-    let heartbeat = facts.heartbeat(best.node);
-    let starting = heartbeat.is_some_and(|heartbeat| heartbeat.role == NodeRole::Starting);
-    let has_voted = heartbeat.is_some_and(|heartbeat| heartbeat.voted_for.is_some());
-    let timeout = facts.settings.election_timeout;
-    Some(match (starting, has_voted) {
-        (true, _) => facts.settings.peer_timeout + timeout,
-        // The candidate cannot request votes until its own vote has expired.
-        (_, true) => timeout * 3,
-        // The candidate may itself have to wait an election timeout for replies.
-        _ => timeout * 2,
-    })
+    let is_starting = facts.heartbeat(best.node).is_some_and(|it| it.role == NodeRole::Starting);
+    // This wait must outlast that of the candidate: for its start, or for its own vote to expire, for a
+    // named successor, or for a leader to step down.
+    let settings = &facts.settings;
+    let its_wait = if is_starting { settings.peer_timeout } else { settings.vote_timeout() };
+    Some(its_wait + settings.election_timeout)
 }
 
 impl CandidateState {
@@ -823,7 +818,7 @@ impl CandidateState {
     pub(crate) fn deadlines(&self, facts: &Facts) -> [Option<Time>; 7] {
         let (settings, campaign) = (&facts.settings, facts.role.candidate_since());
         let (election_timeout, vote_timeout) = (settings.election_timeout, settings.vote_timeout());
-        let better = self.better_candidate.map(|(_, since)| since + vote_timeout);
+        let better = self.better_candidate.map(|(_, since)| since + election_timeout);
         let requested_at = self.candidacy.as_ref().map(|candidacy| candidacy.started_at);
         [
             // For the replies of peers and for probes (rule 4.4).
@@ -831,7 +826,7 @@ impl CandidateState {
             // For a named successor (rule 6.4), or for a worse leader to step down (rule 4.7).
             campaign.map(|since| since + vote_timeout),
             // For a better candidate to request votes, also if it was still starting (rule 4.4).
-            better,
+            better.map(|at| at + vote_timeout),
             better.map(|at| at + settings.peer_timeout),
             self.retry_at,
             // For missing votes if it has enough others (rule 4.4), and for all votes (rule 4.6).

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use hive_election::{AdminRequest, AdminResult, MovePolicy, RedisOrder, Route};
 use hive_simulation::hosts::host_ip;
 use hive_simulation::network::{DnsMode, PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
 use crate::executions::{frequent_writes, move_policy, one_sync_replica, take_master_changes};
@@ -568,5 +568,24 @@ fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
         w.run_for(3 * SEC);
         w.stop_writers();
         w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// C cannot read either new master, so it waits before it follows. D has an old copy and reaches only C.
+/// At the second switchover D is already a candidate, so its wait for C begins together with C's own.
+#[test]
+fn a_stale_copy_is_not_promoted_while_a_better_one_waits_to_follow() {
+    run_scenario(5, default_config, |w| {
+        w.start_hive();
+        for (one, other) in [(D, A), (D, B), (D, E), (C, B), (C, E)] {
+            w.partition(one, other, Ports::Both);
+        }
+        w.write_some(A, 5);
+        w.run_for(1_500 * MS);
+        for (old, new) in [(A, B), (B, E)] {
+            request_switchover(w, old, Some(new));
+            w.expect(3 * SEC, "the successor leads", |w| w.leads(new));
+            w.assert_always(1_500 * MS, "D does not lead", |w| !w.leads(D));
+        }
     });
 }
