@@ -94,6 +94,12 @@ fn cases_that_the_checks_once_misjudged_pass() {
     }
 }
 
+/// The last volume is loaded between `status` and the command that it names.
+#[test]
+fn a_hive_may_start_before_a_person_runs_start_without() {
+    assert_eq!(Case::combination(78_101_961).run(false).violation, None);
+}
+
 #[test]
 #[ignore = "a tool: the message of a failed search has the command"]
 fn show_state() {

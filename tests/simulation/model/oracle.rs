@@ -629,12 +629,14 @@ impl Oracle {
         self.apply_fault(|world| missing.iter().for_each(|host| world.crash_node(*host)));
         self.run_until(DETECTION, |_| false);
         let asked_at = self.world.now;
+        let has_started = staying.iter().any(|host| self.world.leads(*host));
         let (result, answer) = self.run_start_without(pod, missing);
         let has_disk_fault = staying.iter().any(|host| self.has_disk_fault(*host));
         let master = self.data_members().into_iter().find(|it| self.world.is_master(*it));
         let master = match (result, master) {
             (AdminResult::Done, Some(master)) => master,
             // The disks were loaded meanwhile, or `status` has named a disk too. Look at it again.
+            (AdminResult::Conflict, Some(_)) if has_started => return Ok(true),
             (AdminResult::Conflict, _) if self.world.now >= asked_at + SEC => return Ok(true),
             (AdminResult::Failed, _) if has_disk_fault => return Ok(true),
             _ => return Err(format!("start-without fails: {result:?}, {answer}")),
