@@ -367,7 +367,9 @@ impl World {
         let master = if self.history.is_prefix(sync.data, current) { current } else { sync.data };
         let promoted = self.invariants.promoted_terms.get(&source);
         let promoted = promoted.filter(|(data, _)| self.history.is_prefix(*data, master));
-        let term = self.term_of(master).max(promoted.map(|(_, term)| *term).unwrap_or_default());
+        let known =
+            promoted.map(|(_, term)| term).max(self.invariants.master_terms.get(&sync.replid));
+        let term = self.term_of(master).max(known.copied().unwrap_or_default());
         // The replicas of a leader that stepped down lose with it.
         let is_on_losing_side =
             self.invariants.discarded.iter().any(|it| self.history.is_prefix(self.data(host), *it));

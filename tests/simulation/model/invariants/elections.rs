@@ -85,6 +85,8 @@ impl World {
     pub(crate) fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
         let Some(heartbeat) = frame.heartbeat() else { return };
         self.check_ranks(host, heartbeat);
+        let stream = heartbeat.following.map(|it| it.leadership.master.replid);
+        self.invariants.master_terms.extend(stream.zip(heartbeat.master_term));
         let epoch = heartbeat.epoch;
         let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         let before = std::mem::replace(&mut sidecar.heartbeat_epoch, epoch);

@@ -10,7 +10,9 @@ mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hive_election::{AdminResult, Epoch, Incarnation, MovePolicy, NodeId, RedisAddr, RunId, Term};
+use hive_election::{
+    AdminResult, Epoch, Incarnation, MovePolicy, NodeId, RedisAddr, ReplId, RunId, Term,
+};
 
 use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
@@ -70,6 +72,9 @@ pub struct Invariants {
     /// The data of each host at its last promotion, with the newest term among the copies that this
     /// data contained then. A full sync replaces those copies, but not what the data is worth.
     promoted_terms: BTreeMap<usize, (Dataset, Term)>,
+    /// The term that a leader has last announced for the master of each stream. The master's own copy
+    /// only shows it after the next `INFO`.
+    master_terms: BTreeMap<ReplId, Term>,
     /// The data of each RDB file that was promoted without `--persistence`. For the election it
     /// begins a new lineage, while the history of writes has it in the old one.
     promoted_files: Vec<Dataset>,
