@@ -58,7 +58,7 @@ impl ReachTracker {
 
     /// An eligible follower that is better connected than this leader, and the reason. There are
     /// two measures: how many nodes it reaches, and how many can use its Redis. It must be better
-    /// in one, or reach copies that writes need, and be worse in neither. The follower that was found
+    /// in one and worse in neither, unless it reaches copies that writes need. The follower that was found
     /// last time is preferred, because another one would restart the delay before the switchover.
     fn find_better_connected_follower(
         &self,
@@ -80,6 +80,9 @@ impl ReachTracker {
             if eligible && facts.is_redis_unreachable() {
                 return Some((node, "has a Redis that others can use"));
             }
+            if eligible && sync.needs_copies_beyond(facts, node) {
+                return Some((node, "reaches more replicas"));
+            }
             let theirs = (usize::from(heartbeat.reach), redis_user_count(facts, node));
             let behind = theirs.0 < ours.0 || theirs.1 < ours.1;
             if !eligible || behind {
@@ -88,9 +91,7 @@ impl ReachTracker {
             match (theirs.0 > ours.0, theirs.1 > ours.1) {
                 (true, _) => Some((node, "reaches more nodes")),
                 (_, true) => Some((node, "has a Redis that more nodes can use")),
-                _ => {
-                    sync.needs_copies_beyond(facts, node).then_some((node, "reaches more replicas"))
-                }
+                _ => None,
             }
         });
         // A switchover only works to a follower that can still replicate from the local Redis.

@@ -545,23 +545,35 @@ fn a_copy_of_a_stranger_loses_when_its_sidecar_returns() {
 /// The leader keeps its lease with the two followers that it hears, but only one of them has a copy.
 #[test]
 fn a_master_that_reaches_too_few_replicas_moves_to_a_node_that_reaches_more() {
-    let five_members = |config: &mut SimConfig| {
-        two_sync_replicas(config);
-        (config.quorum, config.members, config.write_interval) = (3, 5, 400 * MS);
-    };
-    run_scenario(5, five_members, |w| {
-        w.start_sync_hive();
-        w.start_writers();
-        w.run_for(SEC);
-        let master = w.agreed_master().expect("a master");
-        let [sound, hung, far @ ..] = [1, 2, 3, 4].map(|it| (master + it) % 5);
-        far.iter().for_each(|host| w.partition(master, *host, Ports::Both));
-        w.run_up_to(3 * SEC);
-        w.freeze_redis(hung, 100 * SEC);
-        w.run_for(SEC);
-        assert_serves_without_loss(w, sound, 9);
-        w.assert_always(20 * SEC, "the master stays", |w| w.is_master(sound));
-    });
+    run_scenario(5, five_members_with_two_sync_replicas, |w| cut_master_from_replicas(w, false));
+}
+
+/// Of the nodes that the leader hears, fewer can use the Redis of that follower than its own.
+#[test]
+fn a_master_that_reaches_too_few_replicas_moves_although_its_followers_are_apart() {
+    run_scenario(5, five_members_with_two_sync_replicas, |w| cut_master_from_replicas(w, true));
+}
+
+fn five_members_with_two_sync_replicas(config: &mut SimConfig) {
+    two_sync_replicas(config);
+    (config.quorum, config.members, config.write_interval) = (3, 5, 400 * MS);
+}
+
+fn cut_master_from_replicas(w: &mut World, are_followers_apart: bool) {
+    w.start_sync_hive();
+    w.start_writers();
+    w.run_for(SEC);
+    let master = w.agreed_master().expect("a master");
+    let [sound, hung, far @ ..] = [1, 2, 3, 4].map(|it| (master + it) % 5);
+    far.iter().for_each(|host| w.partition(master, *host, Ports::Both));
+    if are_followers_apart {
+        w.partition(sound, hung, Ports::Both);
+    }
+    w.run_up_to(3 * SEC);
+    w.freeze_redis(hung, 100 * SEC);
+    w.run_for(SEC);
+    assert_serves_without_loss(w, sound, 9);
+    w.assert_always(20 * SEC, "the master stays", |w| w.is_master(sound));
 }
 
 /// The best volume is full, so its Redis exits at the first write each time that it is elected.
