@@ -74,6 +74,15 @@ fn local_surviving_master(facts: &Facts, sync: &SyncReplicas) -> Option<Survivin
     as_surviving_master(facts, sync, facts.settings.redis, &info, best_copy)
 }
 
+/// Whether the metadata in this Redis has the lineage of a known copy. Nothing else connects a master to a
+/// copy that has missed two promotions. With volumes it proves nothing, because their clones have it too.
+fn has_known_lineage(facts: &Facts, info: &ReplicationInfo) -> bool {
+    let lineage = facts.stored_copy(info).and_then(|it| it.lineage);
+    !facts.settings.persistence
+        && lineage.is_some()
+        && facts.all_copies().any(|it| it.lineage == lineage && !it.provisional_lineage)
+}
+
 /// Checks that this Redis is a master of this hive with a complete copy that is not behind
 /// `best_copy`.
 fn as_surviving_master(
@@ -84,7 +93,8 @@ fn as_surviving_master(
     best_copy: Option<DataCopy>,
 ) -> Option<SurvivingMaster> {
     let complete = copy_state(info) == CopyState::Complete;
-    if info.role != RedisRole::Master || !complete || !facts.belongs_to_hive(info) {
+    let is_own = || facts.belongs_to_hive(info) || has_known_lineage(facts, info);
+    if info.role != RedisRole::Master || !complete || !is_own() {
         return None;
     }
     // With `--sync-replicas`, a Redis that a person has promoted may lack confirmed writes,

@@ -321,3 +321,27 @@ fn no_node_is_safe_to_stop_while_the_node_of_the_master_was_never_heard() {
         assert!(obstacles.values().all(|it| !it.is_empty()), "{obstacles:?}");
     });
 }
+
+/// D has missed two changes of the master, so it shares no replication id with the master. When its
+/// sidecar returns, there is no other one to tell it about that master.
+#[test]
+fn a_stale_replica_keeps_a_master_that_it_has_never_known() {
+    run_scenario(4, default_config, |w| {
+        w.start_hive();
+        w.crash_sidecar(D);
+        for _ in 0..2 {
+            let old = w.agreed_master().expect("a master");
+            w.crash_node(old);
+            w.expect(5 * SEC, "a new master", |w| w.agreed_master().is_some_and(|it| it != old));
+            w.run_for(2 * SEC);
+        }
+        let master = w.agreed_master().expect("a master");
+        w.write_some(master, 5);
+        let data = w.data(master);
+        w.crash_sidecar(master);
+        w.start_sidecar(D);
+        w.expect(5 * SEC, "D leads", |w| w.leads(D));
+        assert!(!w.is_master(D), "the stale copy was promoted beside the running master");
+        w.expect(5 * SEC, "D has all writes", |w| w.data(D) == data);
+    });
+}
