@@ -185,8 +185,10 @@ impl World {
         }
         // An acting leader that promotes its own Redis sends no transfer. It demotes the old master
         // first.
-        let announcement =
-            announced.last().filter(|it| it.host == host && self.has_handed_over(host))?;
+        let to_itself = format!("to {}:", addr.ip);
+        let is_successor = self.has_handed_over(host)
+            && self.running_sidecar(host).step_down_reason.contains(&to_itself);
+        let announcement = announced.last().filter(|it| it.host == host && is_successor)?;
         let old = self.host_of_run(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;
         let demoted = [Some(addr), Some(RedisAddr::DETACHED)].contains(&redis.upstream);
