@@ -467,7 +467,9 @@ impl Election {
                 false => self.facts.watch.record_info(info, now),
             };
         }
-        let Some((order, sent_at)) = self.facts.orders.complete(id, result.is_ok(), now) else {
+        // An unanswered order is repeated as soon as Redis answers, which may be about to begin a full sync.
+        let has_failed = result.as_ref().is_err_and(|error| *error != OrderError::Silent);
+        let Some((order, sent_at)) = self.facts.orders.complete(id, has_failed, now) else {
             return;
         };
         if let Ok(info) = &result {

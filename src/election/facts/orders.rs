@@ -84,11 +84,11 @@ impl OrderTracker {
     pub(crate) fn complete(
         &mut self,
         id: u64,
-        succeeded: bool,
+        has_failed: bool,
         now: Time,
     ) -> Option<(RedisOrder, Time)> {
         let SentOrder { order, sent_at, .. } = self.pending.take_if(|pending| pending.id == id)?;
-        if !succeeded {
+        if has_failed {
             self.last_failure = Some((order, now));
         }
         // A failed `CLIENT UNPAUSE` is not repeated, because the pause ends by itself.
@@ -161,9 +161,9 @@ mod tests {
         let mut orders = OrderTracker::default();
         let old = orders.record_sent(DETACH, Time(0));
         let new = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
-        assert_eq!(orders.complete(old, true, Time(1)), None);
+        assert_eq!(orders.complete(old, false, Time(1)), None);
         assert_eq!(orders.pending(), Some(RedisOrder::ResumeWrites));
-        assert_eq!(orders.complete(new, true, Time(1)), Some((RedisOrder::ResumeWrites, Time(0))));
+        assert_eq!(orders.complete(new, false, Time(1)), Some((RedisOrder::ResumeWrites, Time(0))));
         assert_eq!(orders.pending(), None);
     }
 
@@ -173,7 +173,7 @@ mod tests {
         assert!(orders.may_send(DETACH, Time(0)));
         let id = orders.record_sent(DETACH, Time(0));
         assert!(!orders.may_send(DETACH, Time(0)), "the order is still unanswered");
-        orders.complete(id, false, Time(0));
+        orders.complete(id, true, Time(0));
         assert!(!orders.may_send(DETACH, Time(0)));
         assert!(
             orders.may_send(RedisOrder::ResumeWrites, Time(0)),
@@ -200,7 +200,7 @@ mod tests {
         orders.record_switchover_order(DETACH);
         assert!(orders.writes_paused);
         let id = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
-        orders.complete(id, false, Time(0));
+        orders.complete(id, true, Time(0));
         assert!(!orders.writes_paused, "a refused CLIENT UNPAUSE is not repeated");
         orders.writes_paused = true;
         orders.record_redis_gone();

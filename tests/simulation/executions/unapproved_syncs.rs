@@ -43,6 +43,22 @@ fn a_sidecar_that_wakes_does_not_help_a_stale_copy_to_win() {
     run_scenario(3, durable_volumes_without_fence, master_restarts_beside_a_frozen_sidecar);
 }
 
+/// The order to detach for the election times out while the sidecar is frozen too.
+#[test]
+fn a_redis_that_wakes_is_detached_at_once_although_that_order_has_timed_out() {
+    run_scenario(3, without_fence, |w| {
+        w.start_hive();
+        w.freeze_redis(B, 100 * SEC);
+        w.crash_node(A);
+        w.expect(5 * SEC, "C leads", |w| w.leads(C));
+        w.freeze_sidecar(B, 100 * SEC);
+        w.run_for(10 * SEC);
+        w.thaw_redis(B);
+        w.thaw_sidecar(B);
+        w.expect(20 * MS, "B is detached", |w| w.is_detached(B));
+    });
+}
+
 /// The master's pod moves, and a larger Redis gets its address. Returns the replica whose sidecar is
 /// frozen meanwhile, and the former master, which does not run.
 fn give_address_to_stranger(w: &mut World) -> (usize, usize) {
