@@ -235,7 +235,7 @@ impl Facts {
             return Vec::new();
         }
         self.peer_probes.last_round_at = Some(now);
-        self.probes.retain(&self.probe_targets());
+        self.probes.retain(&self.probe_targets(), now);
         let all: Vec<RedisAddr> = self.reachable().filter_map(|(_, _, it)| it.redis).collect();
         let Some(first) = self.peer_probes.next_index.checked_rem(all.len()) else { return all };
         let size = probe_batch_size(all.len());

@@ -229,7 +229,7 @@ impl Facts {
     ) -> Vec<RedisAddr> {
         let (now, targets) = (self.now(), self.probe_targets());
         let likely_masters = self.likely_masters();
-        self.probes.retain(&targets);
+        self.probes.retain(&targets, now);
         let budget = MAX_CONCURRENT_PROBES.saturating_sub(self.probes.pending_count(now));
         let mut addresses: Vec<RedisAddr> = targets.into_iter().collect();
         if addresses.len() > budget {
@@ -424,6 +424,12 @@ impl MasterWatch {
     }
 }
 
+impl ProbeSlot {
+    fn is_pending(&self, now: Time) -> bool {
+        self.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT)
+    }
+}
+
 impl ProbeCache {
     /// Probes this address, unless a probe is running or one that was sent at `not_before` or later
     /// has an answer. Returns whether it sent a probe.
@@ -435,9 +441,8 @@ impl ProbeCache {
         best_copy: Option<DataCopy>,
     ) -> bool {
         let slot = self.slots.entry(addr).or_default();
-        let is_pending = slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
         let answered = slot.outcome.is_some_and(|outcome| outcome.sent_at >= not_before);
-        if is_pending || answered {
+        if slot.is_pending(now) || answered {
             return false;
         }
         slot.pending = Some((now, best_copy));
@@ -446,9 +451,7 @@ impl ProbeCache {
 
     /// The number of running probes.
     fn pending_count(&self, now: Time) -> usize {
-        let is_pending =
-            |slot: &&ProbeSlot| slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
-        self.slots.values().filter(is_pending).count()
+        self.slots.values().filter(|slot| slot.is_pending(now)).count()
     }
 
     /// When the last finished probe of this address was sent.
@@ -496,9 +499,9 @@ impl ProbeCache {
         outcome.is_some_and(|outcome| outcome.sent_at >= not_before)
     }
 
-    /// Forgets all addresses that are no longer targets.
-    pub(crate) fn retain(&mut self, targets: &BTreeSet<RedisAddr>) {
-        self.slots.retain(|addr, _| targets.contains(addr));
+    /// Forgets all addresses that are no longer targets. A running probe stays, or every tick could start another.
+    pub(crate) fn retain(&mut self, targets: &BTreeSet<RedisAddr>, now: Time) {
+        self.slots.retain(|addr, slot| targets.contains(addr) || slot.is_pending(now));
     }
 
     fn all_fresh(&self, now: Time) -> impl Iterator<Item = (RedisAddr, ProbeOutcome)> {
@@ -543,6 +546,16 @@ pub(crate) fn master_copy_from(master: &Master, offset: u64, keys: u64, bytes: u
 mod tests {
     use super::*;
     use crate::examples::{MASTER, default_settings};
+
+    #[test]
+    fn an_address_that_is_no_target_has_only_one_running_probe() {
+        let (mut probes, addr, now) = (ProbeCache::default(), default_settings().redis, Time(1));
+        assert!(probes.request(addr, now, now, None));
+        probes.retain(&BTreeSet::new(), now);
+        assert!(!probes.request(addr, now, now, None));
+        probes.retain(&BTreeSet::new(), now + PROBE_TIMEOUT);
+        assert!(probes.slots.is_empty());
+    }
 
     #[test]
     fn a_restarted_local_redis_does_not_answer_for_the_master() {
