@@ -306,11 +306,12 @@ impl Election {
         let lease_pending =
             self.lease.vote_blocked_until(&self.facts, self.facts.settings.me).is_some()
                 || self.lease.is_held(&self.facts);
+        let is_delayed = lease_pending || may_await_unreachable_node(&self.facts, &best);
         let Some(candidate) = self.role.candidate_mut() else { return };
         match candidate.better_candidate {
-            // The timeout runs only while neither a lease nor a loading copy delays the better
-            // candidate. Otherwise the `_` arm restarts the wait.
-            Some((node, since)) if node == best.node && timeout.is_some() && !lease_pending => {
+            // The timeout runs only while nothing delays the better candidate.
+            // Otherwise the `_` arm restarts the wait.
+            Some((node, since)) if node == best.node && timeout.is_some() && !is_delayed => {
                 if timeout.is_some_and(|timeout| now.since(since) >= timeout) {
                     candidate.wait_for(None, now);
                     self.exclude_peers([best.node].into());
@@ -752,6 +753,19 @@ fn promoted_master(facts: &Facts, info: &ReplicationInfo, was_empty: bool) -> Ma
     let is_tentative = !was_empty || bootstrap::has_silent_address(facts);
     let lineage = known.unwrap_or(LineageId::new_lineage(replid, is_tentative, facts.clock.wall()));
     Master { addr: facts.settings.redis, run_id, replid, lineage }
+}
+
+/// Whether this candidate hears a node that this one does not reach, and so may know of a leader or of a still
+/// better copy. With a quorum or `--sync-replicas`, it may instead lack votes which this node can get.
+fn may_await_unreachable_node(facts: &Facts, best: &CandidateRank) -> bool {
+    let is_unreachable = |node| node != facts.settings.me && !facts.is_reachable(node);
+    !facts.needs_quorum()
+        && facts.settings.sync_replicas == 0
+        && facts.heartbeat(best.node).is_some_and(|it| {
+            it.role == NodeRole::Candidate
+                && it.copy.is_none_or(|copy| copy.state != CopyState::Loading)
+                && it.heard_peers.iter().any(|heard| is_unreachable(heard.node))
+        })
 }
 
 /// How long to wait for a better candidate to request votes. `None` means no limit, while its

@@ -86,6 +86,24 @@ fn two_leaders_resolve_the_split_brain_through_a_third_node() {
     });
 }
 
+/// The nodes form a line. D requests no votes because C still has a leader, which E cannot know.
+#[test]
+fn a_better_candidate_that_waits_for_a_distant_leader_is_not_left_out() {
+    run_scenario(5, default_config, |w| {
+        w.start_hive();
+        w.partition(A, E, Ports::Both);
+        w.write_some(A, 5);
+        w.run_for(500 * MS);
+        for (one, other) in [(A, C), (A, D), (B, D), (B, E), (C, E)] {
+            w.partition(one, other, Ports::Both);
+        }
+        w.assert_always(4 * SEC, "E does not lead", |w| !w.leads(E));
+        w.crash_node(A);
+        w.crash_node(B);
+        w.expect(5 * SEC, "the others agree on a leader", |w| w.agreed_leader().is_some());
+    });
+}
+
 /// A remembers an earlier incarnation of C, which says nothing about the one that B hears now.
 #[test]
 fn a_leader_that_restarted_behind_a_broken_link_is_still_a_rival() {
