@@ -149,7 +149,9 @@ impl World {
         let held = |at: usize| {
             self.history.is_prefix(self.history.dataset_after(write), self.hosts[at].redis.data)
         };
-        let may_be_late = ordered || self.config.sync_replicas > 0;
+        // An acting leader that promotes its own Redis sends no transfer.
+        let is_switchover = ordered || master.is_some_and(|it| self.has_handed_over(it));
+        let may_be_late = is_switchover || self.config.sync_replicas > 0;
         let is_replaced =
             |at: usize| self.replaces(self.data(at), self.history.dataset_after(write));
         // If the newer master has ended meanwhile, its successor will be one of the other copies.
