@@ -7,7 +7,9 @@ use alloc::string::String;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use hive_election_api::{DataCopy, OperationView, RedisAddr, RedisState, ReplicationInfo, RunId};
+use hive_election_api::{
+    DataCopy, NodeId, OperationView, RedisAddr, RedisState, ReplicationInfo, RunId,
+};
 
 use crate::old_server::{
     Command, REOPEN_COMMANDS, Servers, release_clients, reopen, resume_writes,
@@ -48,7 +50,7 @@ pub struct Watcher {
 /// Whether the importing Redis still has the imported data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ImportedCopy {
-    /// That Redis has exited or restarted, or has other data.
+    /// That Redis has exited or restarted, or has the data of the master.
     Lost,
     Present,
     /// That Redis does not answer.
@@ -73,7 +75,7 @@ impl Watcher {
                 }
                 return;
             }
-            let copy = self.probe_imported_copy(servers).await;
+            let copy = self.probe_imported_copy(node, servers).await;
             let Ok(old) = servers.old_info().await else {
                 if node.now().since(answered_at) >= OLD_SERVER_GONE_TIMEOUT {
                     servers.set_problem(None);
@@ -93,12 +95,16 @@ impl Watcher {
                     return;
                 }
             } else if node.now().since(*closed_since.get_or_insert(node.now())) >= ELECTION_GRACE {
-                let Err(reason) = self.undo_cutover(node, servers, copy).await else {
+                let holder = match copy {
+                    ImportedCopy::Lost => self.other_possible_holder(&node.view()).map(|it| it.ip),
+                    ImportedCopy::Present | ImportedCopy::Unknown => Some(self.redis.ip),
+                };
+                let Err(reason) = self.undo_cutover(node, servers, holder).await else {
                     return servers.set_problem(None);
                 };
                 if !core::mem::replace(&mut is_reported, true) {
                     node.report(Event::CutoverCutOff(&reason));
-                    servers.set_problem(Some(self.redis.ip));
+                    servers.set_problem(holder.or(Some(self.redis.ip)));
                     servers.publish_failure(&reason);
                 }
             }
@@ -123,11 +129,17 @@ impl Watcher {
         (holders.count() + own > view.required_copies.max(1) as usize).then_some(true)
     }
 
-    async fn probe_imported_copy(&self, servers: &mut impl WatchedServers) -> ImportedCopy {
+    async fn probe_imported_copy(
+        &self,
+        node: &impl Node,
+        servers: &mut impl WatchedServers,
+    ) -> ImportedCopy {
+        // After two promotions, the imported data no longer has the replication id of the old server.
+        let may_be_imported = |info: &ReplicationInfo| {
+            info.shares_replid(&self.old_server) || !has_data_of_master(&node.view(), info)
+        };
         match servers.probe(self.redis).await {
-            RedisState::Up(info)
-                if info.run_id == self.run_id && info.shares_replid(&self.old_server) =>
-            {
+            RedisState::Up(info) if info.run_id == self.run_id && may_be_imported(&info) => {
                 ImportedCopy::Present
             }
             RedisState::Up(_) | RedisState::Gone => ImportedCopy::Lost,
@@ -135,8 +147,16 @@ impl Watcher {
         }
     }
 
-    /// Lets the old server accept writes again if the imported copy is certainly lost. Otherwise
-    /// the importing node may merely be cut off, and could return with the copy.
+    /// Another node of the hive that may have copied the imported data, because it is not seen with the master's.
+    fn other_possible_holder(&self, view: &OperationView) -> Option<NodeId> {
+        let others = self.hive.copies.iter().filter(|(_, copy)| copy.info.run_id != self.run_id);
+        others.map(|(node, _)| *node).find(|node| {
+            !view.copies.iter().any(|(it, copy)| it == node && has_data_of_master(view, &copy.info))
+        })
+    }
+
+    /// Lets the old server accept writes again if the imported copy is certainly lost. A possible
+    /// `holder` may merely be cut off, and could return with the copy.
     ///
     /// # Errors
     ///
@@ -145,16 +165,15 @@ impl Watcher {
         &self,
         node: &impl Node,
         servers: &mut impl WatchedServers,
-        copy: ImportedCopy,
+        holder: Option<IpAddr>,
     ) -> Result<(), String> {
-        let redis = self.redis;
         let text = format!(
             "{} was lost in the cutover, and the hive does not have the data of the old server",
-            redis.ip
+            self.redis.ip
         );
-        if copy != ImportedCopy::Lost {
+        if let Some(holder) = holder {
             return Err(format!(
-                "{text}. The Redis at {redis} may still have it. If it is lost for good, run \
+                "{text}. The Redis at {holder} may still have it. If it is lost for good, run \
                  {REOPEN_COMMANDS} at the old server, and import again"
             ));
         }
@@ -169,4 +188,8 @@ impl Watcher {
         servers.publish_failure(&text);
         Ok(())
     }
+}
+
+fn has_data_of_master(view: &OperationView, info: &ReplicationInfo) -> bool {
+    view.master.is_some_and(|master| master.info.shares_replid(info))
 }

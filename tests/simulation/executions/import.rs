@@ -448,6 +448,41 @@ fn the_imported_data_wins_if_the_master_is_lost_in_the_cutover() {
     }
 }
 
+/// Returns when B and C have the imported data, while the leader A only reaches their Redis ports.
+fn cut_over_without_leader(w: &mut World) {
+    let import = prepare_cutover(w);
+    detach_old_server(w, &import, PLAIN);
+    w.isolate(A, Ports::Peer);
+    w.expect(5 * SEC, "C has the data", |w| w.is_master(B) && w.is_caught_up(C, B));
+    w.expect_in_sync(C);
+}
+
+fn assert_cutover_stays(w: &mut World) {
+    w.assert_always(8 * SEC, "the old server refuses writes", |w| !w.old_server_accepts_writes());
+    w.heal_network();
+    assert_imported(w);
+}
+
+#[test]
+fn a_cutover_is_not_undone_if_its_data_has_new_replication_ids_behind_a_partition() {
+    run_scenario(3, default_config, |w| {
+        cut_over_without_leader(w);
+        w.admin_request(B, AdminRequest::Switchover { to: None });
+        w.expect(5 * SEC, "C is the master", |w| w.is_master(C));
+        assert_cutover_stays(w);
+    });
+}
+
+#[test]
+fn a_cutover_is_not_undone_if_its_data_was_copied_behind_a_partition() {
+    run_scenario(3, default_config, |w| {
+        cut_over_without_leader(w);
+        w.crash_redis(B);
+        w.start_redis(B);
+        assert_cutover_stays(w);
+    });
+}
+
 /// The importing sidecar is suspended in a cutover with `--hold`, just before it detaches the old
 /// server. The watcher ends the pause meanwhile, so that server accepts writes even as a replica.
 #[test]
