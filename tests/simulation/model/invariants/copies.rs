@@ -80,6 +80,8 @@ impl World {
                 format!("promoted while empty, but {host_name} has a copy")
             });
         }
+        let hangs_in_script =
+            redis.is_busy(self.now) && !redis.is_master() && self.config.sync_replicas == 0;
         let same = self.history.lineage(winner.data) == self.history.lineage(redis.data);
         if redis.alive
             && redis.is_complete()
@@ -87,7 +89,7 @@ impl World {
             && self.history.acked_missing_from(redis.data, winner.data) > 0
             && self.ranks_first(other, (self.term_of(winner.data), winner.offset))
             && !self.excuses_missing_vote(host, other)
-            && !self.excuses(Boundary::FailedProcess, redis.frozen)
+            && !self.excuses(Boundary::FailedProcess, redis.frozen || hangs_in_script)
             && !self.excuses(
                 Boundary::UnconfirmedWrites,
                 !self.reaches_quorum(other) && self.config.sync_replicas == 0,
