@@ -101,6 +101,12 @@ fn a_hive_may_start_before_a_person_runs_start_without() {
     assert_eq!(Case::combination(78_101_961).run(false).violation, None);
 }
 
+/// A person discards a running copy whose volume is gone, so that it cannot be rescued.
+#[test]
+fn a_named_copy_is_overwritten_even_without_a_volume() {
+    assert_eq!(Case::with_wrong_election(81_100_292).run(false).violation, None);
+}
+
 #[test]
 #[ignore = "a tool: the message of a failed search has the command"]
 fn show_state() {

@@ -62,6 +62,7 @@ impl World {
         let token = self.admin_request(host, AdminRequest::StartWithout(names));
         for other in named {
             self.allow_discarding(*other, Boundary::DiscardedByPerson);
+            self.hosts[*other].volume.named = Some(self.data(*other));
         }
         self.people.named = named.into();
         self.run_until(10 * SEC, |w| w.admin_result(token).is_some());

@@ -36,6 +36,8 @@ pub struct SimVolume {
     pub(crate) unguarded: Vec<Dataset>,
     /// The data that Redis had when a routine rescue could not save it.
     unsaved: Vec<Dataset>,
+    /// The data that Redis had when a person last named this member in `start-without`.
+    pub(crate) named: Option<Dataset>,
     /// A fault: there is no room for a rescue.
     pub rescue_fails: bool,
     /// The longest time that an order takes.
@@ -64,6 +66,7 @@ impl Default for SimVolume {
             kept: Vec::new(),
             unguarded: Vec::new(),
             unsaved: Vec::new(),
+            named: None,
             rescue_fails: false,
             delay: 8 * MS,
             failing: false,
@@ -169,10 +172,12 @@ impl World {
         let holds_data = |copy: &Dataset| self.history.is_prefix(redis.data, *copy);
         let is_unsaved = volumes.iter().flat_map(|it| &it.unsaved).any(holds_data);
         let holds_acked = |copy: &Dataset| self.history.acked_missing_from(redis.data, *copy) == 0;
+        let is_given_up = volume.named == Some(redis.data) && (volume.is_unused || volume.is_full);
         let is_everysec = self.config.persistence == Some(Fsync::EverySec);
         if lost > 0
             && !volumes.iter().flat_map(|it| &it.rescued).any(holds_acked)
             && !self.excuses(Boundary::UnconfirmedWrites, is_unsaved)
+            && !self.excuses(Boundary::DiscardedByPerson, is_given_up)
             && !self.excuses(Boundary::DiscardedByPerson, is_stored_replica && is_abandoned)
             && !self.excuses(
                 Boundary::DiscardedByPerson,
