@@ -107,6 +107,12 @@ fn a_named_copy_is_overwritten_even_without_a_volume() {
     assert_eq!(Case::with_wrong_election(81_100_292).run(false).violation, None);
 }
 
+/// After the loss of two AOFs, only a routine rescue has some writes. Three later ones displace it.
+#[test]
+fn a_routine_rescue_is_no_lasting_copy() {
+    assert_eq!(Case::random(Mode::Persistent, 81_103_632).run(false).violation, None);
+}
+
 #[test]
 #[ignore = "a tool: the message of a failed search has the command"]
 fn show_state() {

@@ -147,6 +147,10 @@ impl Oracle {
             && (world.excuses(boundary, is_too_many)
                 || world.excuses(Boundary::UnconfirmedWrites, world.config.sync_preferred))
         {
+            // A routine rescue may have them by chance, but only until later ones displace it.
+            let kept = world.hosts.iter().flat_map(|host| &host.volume.kept).copied();
+            let lasting: Vec<Dataset> = kept.chain(self.copies()).collect();
+            self.erased.extend(self.writes_only_in(&copies, &lasting));
             self.excused.extend(destroyed);
         }
         let now_on_volumes = self.on_volumes();
