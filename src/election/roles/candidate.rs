@@ -776,8 +776,8 @@ fn deferral_timeout(facts: &Facts, best: &CandidateRank) -> Option<Duration> {
         return None;
     }
     let is_starting = facts.heartbeat(best.node).is_some_and(|it| it.role == NodeRole::Starting);
-    // This wait must outlast that of the candidate: for its start, or for its own vote to expire, for a
-    // named successor, or for a leader to step down.
+    // The better candidate may be waiting too, for example for a named successor or for its vote to
+    // expire. This node waits one election timeout longer.
     let settings = &facts.settings;
     let its_wait = if is_starting { settings.peer_timeout } else { settings.vote_timeout() };
     Some(its_wait + settings.election_timeout)
