@@ -257,6 +257,8 @@ pub struct Ablation {
     pub volume_count_unsynced: bool,
     /// A copy counts although a person names members, or another data set is in reach (rule 9.12).
     pub volume_counts_in_conflict: bool,
+    /// Fewer than half of the copies are enough if `--sync-replicas` is large (rule 9.12).
+    pub volume_minority_counts: bool,
     /// A quorum of volumes starts without waiting for the other members (rule 9.4).
     pub volume_starts_at_once: bool,
     /// A copy beyond the position from which the hive started is not kept (rule 9.9).

@@ -53,6 +53,19 @@ pub(crate) fn is_proved(facts: &Facts) -> bool {
         && (lineages.all(is_own) || ablated!(facts, volume_counts_in_conflict))
 }
 
+/// How many of `total` data members need a copy that counts, so that one of them has each acknowledged write.
+///
+/// With volumes that is at least half of them. A record keeps only the lowest `--sync-replicas`, so after
+/// restarts the other members may have confirmed writes with fewer copies, and only they know of that.
+pub(crate) fn needed_copies(facts: &Facts, total: usize, tolerated_losses: u32) -> usize {
+    let has_volumes =
+        facts.settings.persistence || facts.heartbeats().any(|(_, _, it)| it.volume.is_some());
+    let needs_half =
+        has_volumes && !facts.settings.sync_preferred && !ablated!(facts, volume_minority_counts);
+    let least = if needs_half { total.div_ceil(2) } else { 0 };
+    total.saturating_sub(tolerated_losses as usize).max(least)
+}
+
 /// Whether a person starts the hive without a member. The winner then outranks all other disks, so
 /// they must not start without it before they have copied it.
 pub(crate) fn is_overruled(facts: &Facts) -> bool {

@@ -13,7 +13,7 @@ use crate::facts::Facts;
 use crate::facts::local_redis::{Admission, UNKNOWN_STATE};
 use crate::facts::terms::directly_related;
 use crate::rules::ranking::contains_copy;
-use crate::rules::{SyncReplicas, compat, ranking};
+use crate::rules::{SyncReplicas, compat, ranking, recorded_count};
 use crate::{DataCopy, DataSetHolders, DataSetState, NodeRole, SyncState, Term, WriteLevel};
 
 /// Why a stored copy must not win.
@@ -119,9 +119,9 @@ fn objection_to(
 fn have_confirmed_writes(facts: &Facts, running: &[&MemberCopy]) -> bool {
     let counting = || running.iter().filter(|it| it.sync.replicas > 0 && it.sync.copy.counts());
     let tolerated_losses = counting().map(|it| it.sync.tolerated_losses).min().unwrap_or(0);
+    let needed = recorded_count::needed_copies(facts, facts.data_member_count(), tolerated_losses);
     running.iter().any(|it| it.state.writes == WriteLevel::Confirmed)
-        && (counting().any(|it| it.leads)
-            || counting().count() + tolerated_losses as usize >= facts.data_member_count())
+        && (counting().any(|it| it.leads) || counting().count() >= needed)
 }
 
 /// Whether another data set must not replace one with these writes. A standby site has none,

@@ -865,13 +865,8 @@ fn shortage_in<'a>(
             && !it.term.is_some_and(|term| ranking::is_superseded(term, facts.last_write()))
     };
     let (total, counting) = (list.clone().count(), listed.clone().filter(counts).count());
-    // A voter without a copy still shows that replies may have waited for fewer copies since an outage.
-    let configured = facts.heartbeats().map(|(_, _, it)| it.sync.replicas).filter(|it| *it > 0);
-    let tolerated_losses = listed
-        .map(|member| member.tolerated_losses)
-        .min()
-        .map(|lowest| configured.fold(lowest, u32::min));
-    let needed = total.saturating_sub(tolerated_losses.unwrap_or(0) as usize).max(1);
+    let tolerated_losses = listed.map(|member| member.tolerated_losses).min().unwrap_or(0);
+    let needed = recorded_count::needed_copies(facts, total, tolerated_losses).max(1);
     let is_enough =
         counting >= needed || list.all(|name| takes_part(facts, participants.clone(), name));
     (!is_enough).then_some(CopyShortage { counting, needed, total })

@@ -2,7 +2,7 @@
 
 use hive_election::{AdminResult, Epoch, Input, Term, VolumeInput, WriteLevel};
 use hive_simulation::history::Dataset;
-use hive_simulation::network::PathState;
+use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
 use hive_simulation::volumes::Fsync;
@@ -50,6 +50,14 @@ conditions! {
     members_are_removed_in_an_outage: 5, five_members, sync_own_list_only;
     a_member_is_added_in_an_outage: 4, durable_volumes, sync_own_list_only;
     sync_replicas_is_raised_in_an_outage: 5, five_members, sync_raises_at_once;
+    an_outdated_k_beside_a_voter_without_redis: 3, two_sync_replicas, volume_minority_counts;
+    an_outdated_k_beside_a_lost_volume: 3, two_sync_replicas, volume_minority_counts;
+    an_outdated_k_in_a_running_copy: 3, two_sync_replicas, volume_minority_counts;
+}
+
+fn two_sync_replicas(config: &mut SimConfig) {
+    durable_volumes(config);
+    config.sync_replicas = 2;
 }
 
 fn five_members(config: &mut SimConfig) {
@@ -341,6 +349,58 @@ fn sync_replicas_is_raised_in_an_outage(w: &mut World) {
     write_without(w, A, &[C, D, E]);
     w.hosts.iter_mut().for_each(|host| host.sync_replicas = 2);
     assert_no_loss_through(w, &[C, D, E]);
+}
+
+/// B and C restart twice with K = 1, and confirm writes without A. Then they are switched off.
+fn lower_sync_replicas_without_a(w: &mut World) {
+    for _ in 0..2 {
+        for host in [B, C] {
+            w.power_off(host);
+            w.hosts[host].sync_replicas = 1;
+        }
+        w.start_hosts(&[B, C]);
+        w.expect(VOLUME_WAIT + 10 * SEC, "a node leads", |w| w.leads(B) || w.leads(C));
+        w.run_for(3 * SEC);
+    }
+    assert!(w.await_write(B, 5 * SEC));
+    [B, C].into_iter().for_each(|host| w.power_off(host));
+}
+
+/// A returns when the setting is 2 again, and does not know that it has been lower.
+fn return_with_an_outdated_k(w: &mut World, damage_b: fn(&mut World)) {
+    start_with_master(w, &[B, A, C]);
+    w.power_off(A);
+    lower_sync_replicas_without_a(w);
+    w.hosts.iter_mut().for_each(|host| host.sync_replicas = 2);
+    damage_b(w);
+    w.start_hosts(&[A]);
+    w.assert_always(VOLUME_WAIT + 10 * SEC, "no node leads", |w| w.leader_count() == 0);
+    w.cut_all_power();
+    restart_without_loss(w);
+}
+
+fn an_outdated_k_beside_a_voter_without_redis(w: &mut World) {
+    return_with_an_outdated_k(w, |w| {
+        w.power_on(B);
+        w.start_sidecar(B);
+    });
+}
+
+fn an_outdated_k_beside_a_lost_volume(w: &mut World) {
+    return_with_an_outdated_k(w, |w| {
+        w.lose_volume(B);
+        w.start_hosts(&[B]);
+    });
+}
+
+/// A has kept running behind a partition. Its copy alone must not make B and C give up their volumes.
+fn an_outdated_k_in_a_running_copy(w: &mut World) {
+    start_with_master(w, &[B, A, C]);
+    w.isolate(A, Ports::Both);
+    lower_sync_replicas_without_a(w);
+    w.heal_network();
+    w.start_hosts(&[B, C]);
+    w.assert_converges_without_loss(20 * SEC);
 }
 
 /// The full syncs fail after the flush, as with a master of a newer Redis, which then vanishes.
