@@ -95,6 +95,12 @@ fn cases_that_the_checks_once_misjudged_pass() {
     }
 }
 
+/// Two nodes without a leader remember different masters, but their leases have ended long ago.
+#[test]
+fn a_route_without_a_lease_makes_no_second_master() {
+    assert_eq!(Case::random(Mode::Durable, 85_104_284).run(false).violation, None);
+}
+
 /// The last volume is loaded between `status` and the command that it names.
 #[test]
 fn a_hive_may_start_before_a_person_runs_start_without() {

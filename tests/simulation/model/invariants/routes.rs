@@ -100,7 +100,9 @@ impl World {
             let Some(sidecar) = machine.sidecar.as_ref().filter(|sidecar| !sidecar.frozen) else {
                 continue;
             };
-            if let Route::Forward { run_id, .. } = sidecar.route {
+            if let Route::Forward { run_id, .. } = sidecar.route
+                && sidecar.has_lease(self.now)
+            {
                 routes.push((host, run_id));
             }
         }
