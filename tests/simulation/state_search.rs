@@ -87,10 +87,10 @@ fn a_wrong_election_erases_no_volume() {
 /// In the first case, a new master overwrites a better copy between two looks of the oracle. In the
 /// second, a data set that began with an RDB file loses to the one from which that file was saved. In the
 /// third, the master has its term from the last report about a Redis that has ended, and in the fourth
-/// from its metadata.
+/// from its metadata. In the fifth, only the metadata of a replica shows that its term is older.
 #[test]
 fn cases_that_the_checks_once_misjudged_pass() {
-    for seed in [1_798_708_423, 1_283, 77_100_734, 78_301_742] {
+    for seed in [1_798_708_423, 1_283, 77_100_734, 78_301_742, 85_103_953] {
         assert_eq!(Case::random(Mode::Available, seed).run(false).violation, None, "seed {seed}");
     }
 }

@@ -217,7 +217,11 @@ impl World {
         let machine = &self.hosts[host];
         let (data, offset) = (machine.redis.data, machine.redis.offset);
         let copy = machine.sidecar.as_ref().and_then(|sidecar| sidecar.election.local_copy().0);
-        let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term_of(data));
+        // A sidecar that has started during a load takes the term from the metadata afterwards.
+        let info = machine.redis.replication_info(self.now, 0);
+        let stored = || Some(machine.redis.metadata?.copy_matching(&info)?.term);
+        let term = copy.and_then(|copy| copy.term).or_else(|| self.contained_term(data));
+        let term = term.or_else(stored).unwrap_or_else(|| self.term_of(data));
         (term, offset) > other
     }
 
