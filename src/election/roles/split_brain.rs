@@ -84,11 +84,12 @@ impl Election {
     }
 
     /// A rival in a later epoch that has not heard this leader for `--peer-timeout`. It cannot
-    /// receive a summary, so this leader has to step down without a comparison.
+    /// receive a summary, so this leader has to step down without a comparison of the holders.
     fn find_one_way_rival(&mut self, rivals: &[Leadership]) -> Option<Leadership> {
         let (facts, known) = (&self.facts, &mut self.role.leader_mut()?.rivals);
         let is_one_way = |node| facts.heard(node).is_some() && !facts.is_reachable(node);
-        let one_way: Vec<_> = rivals.iter().copied().filter(|it| is_one_way(it.leader)).collect();
+        let may_win = |it: &Leadership| is_one_way(it.leader) && may_replace_data(facts, it);
+        let one_way: Vec<_> = rivals.iter().copied().filter(may_win).collect();
         let (timeout, epoch) = (facts.settings.peer_timeout, facts.leadership()?.epoch);
         known.find_one_way_winner(timeout, &one_way, epoch, facts.now())
     }
@@ -240,6 +241,18 @@ fn rival_leaders(facts: &Facts) -> Vec<Leadership> {
         }
     }
     rivals
+}
+
+/// Whether the rival's master could win a comparison if enough nodes held its copy. A worse lineage, such as
+/// an empty one, never could, and neither could data that has missed a restore.
+fn may_replace_data(facts: &Facts, rival: &Leadership) -> bool {
+    let ranking = ranking::order(facts);
+    let version = |copy| ranking.effective_term(copy).data_version;
+    let copies = facts.master_copy().zip(facts.copy_of_master(&rival.master));
+    copies.as_ref().is_some_and(|(ours, theirs)| {
+        (ranking.same_lineage(ours, theirs) && version(ours) == version(theirs))
+            || ranking.compare(ours, theirs).is_le()
+    })
 }
 
 /// The rival's summary for this leader, received directly or relayed by a peer.

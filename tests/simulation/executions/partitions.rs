@@ -220,6 +220,40 @@ pub fn one_way_link(w: &mut World) {
     w.assert_converges_without_loss(6 * SEC);
 }
 
+/// B hears nothing from A any more, and leads a later epoch with other data. A hears that, but must keep
+/// its better data until both can compare.
+fn assert_one_way_rival_loses(w: &mut World) {
+    w.expect(15 * SEC, "B leads", |w| w.leads(B));
+    w.run_for(3 * SEC);
+    w.write_some(A, 5);
+    let expected = w.data(A);
+    w.heal_network();
+    w.assert_converges_to(10 * SEC, expected);
+}
+
+#[test]
+fn a_leader_does_not_give_its_data_up_for_an_empty_one_that_it_hears_one_way() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        w.set_path(A, B, Ports::Both, PathState::Dropped);
+        w.crash_redis(B);
+        w.start_redis(B);
+        assert_one_way_rival_loses(w);
+    });
+}
+
+#[test]
+fn a_leader_does_not_give_restored_data_up_for_a_leader_that_it_hears_one_way() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive_on(&[B, A]);
+        w.config.transfer_time = (500 * MS, 500 * MS);
+        let (restore, _) = w.restore(A, 10);
+        assert_eq!(w.expect_result(&restore), Ok(()));
+        w.set_path(A, B, Ports::Both, PathState::Dropped);
+        assert_one_way_rival_loses(w);
+    });
+}
+
 /// The link between two followers is broken for an hour (only seed 0 runs that long, the others run
 /// for a minute). That must neither cause an election nor hold any client.
 #[test]
