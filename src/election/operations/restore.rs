@@ -316,8 +316,14 @@ impl Election {
         let Some(info) = self.facts.local.info().filter(|it| it.run_id == run_id) else {
             return self.operations.fail_restore("the local Redis has ended: see its log");
         };
-        if replid != Some(info.replid) || info.loading {
+        if info.loading || (replid != Some(info.replid) && term.is_none()) {
             return;
+        }
+        // Redis had all data and is being detached, so it will not load that data again.
+        if replid != Some(info.replid) {
+            self.facts.local.abandon();
+            let reason = "the local Redis has another replication id, as after a REPLICAOF by hand";
+            return self.operations.fail_restore(reason);
         }
         // Loading takes a while, and a pause may have begun meanwhile.
         let unranked = !is_bootstrap && term.is_none();

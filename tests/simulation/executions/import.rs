@@ -76,6 +76,22 @@ fn a_replica_follows_an_old_server_until_the_cutover() {
     });
 }
 
+/// A person promotes the importing Redis at the last moment, which gives it another replication id.
+#[test]
+fn a_cutover_fails_if_the_importing_redis_is_promoted_by_hand() {
+    run_scenario(3, default_config, |w| {
+        let import = prepare_cutover(w);
+        let expected = w.data(A);
+        import.request_cutover(PLAIN);
+        w.expect(SEC, "the copy is to be detached", |w| {
+            w.running_sidecar(B).has_pending_order(|order| *order == RedisOrder::Detach)
+        });
+        w.send_external_order(B, RedisOrder::Promote { was_empty: false });
+        w.expect_failure(&import, "the hive has not taken over");
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
 /// The importing node is cut off at the cutover for longer than the command waits. A restored file
 /// would be discarded then, but imported data must still win, because the old server may be gone.
 #[test]
