@@ -618,7 +618,14 @@ impl Election {
         // confirmed write. A copy that is not better still counts, even on such a node: the local
         // copy has its writes.
         let passes_over = self.vote_shortage_reason(|node| !is_passed_over(node)).is_none();
-        let copies = candidacy.votes.iter().filter_map(|(node, copy)| Some((*node, (*copy)?)));
+        // A Redis that hung during the vote may answer again. With `--sync-replicas`, the other votes
+        // have every confirmed write.
+        let reported = |node| {
+            let heartbeat = self.facts.heartbeat(node)?;
+            heartbeat.copy.filter(|_| heartbeat.redis_responsive && !self.sync.is_enabled())
+        };
+        let copies = candidacy.votes.iter();
+        let copies = copies.filter_map(|(node, copy)| Some((*node, copy.or(reported(*node))?)));
         let better = copies
             .filter(|(_, copy)| is_better(copy))
             .filter(|(node, _)| !(passes_over && failed(*node)));

@@ -1,7 +1,7 @@
 //! The master is lost, and the remaining nodes elect a new one (ELECTION 4).
 
 use hive_election::{MovePolicy, RedisAddr, RedisOrder};
-use hive_simulation::network::{NetworkConditions, Ports};
+use hive_simulation::network::{NetworkConditions, PathState, Ports};
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -242,6 +242,27 @@ fn busy_machines_elect_a_leader() {
         w.run_up_to(SEC);
         w.start_node(leader);
         w.expect(30 * SEC, "another node leads", |w| w.agreed_leader().is_some());
+    });
+}
+
+/// C votes without its copy, because its Redis runs a script. The script ends while B still waits for the
+/// vote of A, which is lost.
+#[test]
+fn a_copy_that_answers_again_before_the_promotion_is_compared() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.block_redis_port(B, A, PathState::Dropped);
+        w.hosts[A].drops_votes = true;
+        w.write_some(A, 5);
+        w.expect(SEC, "C has the writes", |w| w.data(C) == w.data(A));
+        w.run_slow_script(C, 60 * SEC);
+        w.run_for(500 * MS);
+        let expected = w.data(C);
+        w.crash_redis(A);
+        w.run_into_vote(2 * SEC, 0);
+        w.run_slow_script(C, 10 * MS);
+        w.expect(5 * SEC, "a node leads", |w| w.leads(B) || w.leads(C));
+        assert!(w.leads(C) && w.data(C) == expected);
     });
 }
 
