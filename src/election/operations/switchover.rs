@@ -188,11 +188,9 @@ impl Election {
             if let MoveReason::BetterReach(node, text) = *reason {
                 return self.switch_over_for_reach(node, text);
             }
-            if successor::choose(&self.facts, &self.sync, None, false).is_ok()
-                && self.switch_over(reason.clone()).is_ok()
-                && reasons.contains(&MoveReason::CannotRecord)
-            {
-                self.recorder.record_switchover(&self.facts);
+            if successor::choose(&self.facts, &self.sync, None, false).is_ok() {
+                // After a refusal, a later turn tries again.
+                let _ = self.switch_over(reason.clone());
             }
         }
         None
@@ -480,6 +478,8 @@ impl Election {
         let (leadership, switchover) = self.facts.leadership().zip(self.role.switchover())?;
         let Switchover { successor, redis, run_id, .. } = *switchover;
         let is_for_restore = switchover.is_for_restore();
+        let is_for_volume =
+            matches!(switchover.initiator, SwitchoverInitiator::Leader(MoveReason::CannotRecord));
         let (cause, motive) = match &switchover.initiator {
             SwitchoverInitiator::Leader(it) => (it.cause(), format!("{}, and ", it.describe())),
             _ => (Cause::Planned, String::new()),
@@ -490,6 +490,9 @@ impl Election {
         }
         let master = Master { addr: redis, run_id, ..leadership.master };
         let transfer = self.send_transfer(successor, epoch, master)?;
+        if is_for_volume {
+            self.recorder.record_switchover(&self.facts);
+        }
         if is_for_restore {
             let reason = format!("{successor} has restored data");
             return Some(RoleChange::HandOver(

@@ -24,7 +24,7 @@ use crate::{
 /// What the next record has to say. It is reset when Redis restarts.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    /// When this node last began to hand the master over because it could not record.
+    /// When this node last handed the master over because it could not record.
     switched_over_at: Option<Time>,
     /// The announced position that this replica has to reach before it records it. It is kept until
     /// then, because a replica that lags may never reach the newest one.
@@ -174,10 +174,8 @@ impl Recorder {
     /// Whether this master should hand over because its records fail or stall (rule 9.7). All disks
     /// may be slow, so a node that has just handed over waits before it does so again.
     pub(crate) fn should_hand_over_to_record(&self, facts: &Facts) -> bool {
-        let (now, Some(leads_since)) = (facts.now(), facts.role.leader_since()) else {
-            return false;
-        };
-        let is_recent = |at| at < leads_since && now.since(at) < VOLUME_SWITCHOVER_BACKOFF;
+        let now = facts.now();
+        let is_recent = |at| now.since(at) < VOLUME_SWITCHOVER_BACKOFF;
         // A long script delays the record too, and has ended when Redis answers again.
         let since =
             facts.volume.unsuccessful_since().map(|at| at.max(facts.local.responsive_since()));

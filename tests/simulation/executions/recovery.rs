@@ -53,6 +53,24 @@ fn a_node_that_ranks_last_leads_if_the_others_withdraw_for_it() {
     });
 }
 
+/// A master hands over for its volume only once a minute, but a switchover that was undone is no handover.
+#[test]
+fn a_master_without_a_volume_hands_over_after_a_failed_attempt() {
+    run_scenario(3, durable_volumes, |w| {
+        let [master, second, _] = start(w);
+        w.lose_volume(master);
+        w.start_writer(master);
+        w.expect(10 * SEC, "a switchover begins", |w| {
+            !w.running_sidecar(master).switchover_steps.is_empty()
+        });
+        w.isolate(master, Ports::Peer);
+        w.expect(2 * SEC, "the lease ends", |w| !w.leads(master));
+        w.heal_network();
+        w.run_for(2 * SEC);
+        assert!(w.await_write(second, 10 * SEC));
+    });
+}
+
 /// A copy that hangs takes no part in an election, so it must not count as a running one either.
 #[test]
 fn two_volumes_start_beside_a_hung_redis() {
