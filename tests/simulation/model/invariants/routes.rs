@@ -52,16 +52,15 @@ impl World {
         };
         if let Some((epoch, run)) = route {
             // Epochs restart if every node that knew them is gone, so the time of the announcement
-            // decides which leadership is newer.
-            let announced = self.invariants.announcements.iter();
-            let at = announced
-                .rev()
-                .find(|entry| entry.epoch == epoch && entry.run_id == run)
-                .map(|entry| entry.at);
-            let newer = at.filter(|at| *at > self.invariants.newest_leadership.announced_at);
-            if let Some(at) = newer {
+            // decides which leadership is newer. The lease of a later epoch also opens a route that
+            // the same master already had.
+            let mut announced = self.invariants.announcements.iter().rev();
+            let newer = announced
+                .find(|entry| entry.epoch >= epoch && entry.run_id == run)
+                .filter(|entry| entry.at > self.invariants.newest_leadership.announced_at);
+            if let Some(entry) = newer {
                 self.invariants.newest_leadership =
-                    NewestLeadership { announced_at: at, epoch, run_id: run };
+                    NewestLeadership { announced_at: entry.at, epoch: entry.epoch, run_id: run };
             }
         }
         self.check_two_routes(host);
