@@ -14,7 +14,7 @@ use crate::helpers::problems::{follow_advice, read_status, wait_for_problem};
 use crate::helpers::servers::query_redis;
 use crate::helpers::switchover::switch_over_to;
 use crate::helpers::volumes::{
-    WAIT_FOR_MEMBERS, kill_all, persistent_hive, volume_of, wait_until_recorded,
+    WAIT_FOR_MEMBERS, persistent_hive, recorded, volume_of, wait_until_recorded,
 };
 
 /// After this time the other nodes have reported that they cannot use a Redis.
@@ -94,8 +94,13 @@ fn lose_volume(hive: &mut Hive, host: u8) {
 #[ignore = "a part of `tests/run all`"]
 fn an_outage_in_the_middle_of_an_upgrade_erases_no_volume() {
     let Some((mut hive, keys, master)) = hive_with_newer_master() else { return };
-    kill_all(&mut hive);
     let replicas = all_but(master);
+    // The record with which a replica confirms a write may be ahead of the master's for a second.
+    wait::until("the master has the best volume", || {
+        let offset = |host| recorded(&hive, host, "offset");
+        replicas.into_iter().all(|host| offset(host) <= offset(master))
+    });
+    replicas.into_iter().chain([master]).for_each(|host| hive.kill(host, NodePart::Both));
     replicas.into_iter().for_each(|host| hive.restart(host, NodePart::Both));
     let newer = find_server("redis-8.8").expect("it has run before");
     let older = std::mem::replace(&mut hive.options_mut().redis_server, newer);
