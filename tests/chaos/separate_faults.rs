@@ -151,6 +151,7 @@ impl MixedHive {
         wait_finally("a client writes", || self.chaos.load.history.has_write_sent_after(began_at))?;
         let audit = StatusAudit::start(&self.chaos.hive);
         self.emptied = None;
+        self.chaos.hive.monitor.allow_idle_master(None);
         match faults {
             Faults::RedisAndSidecar(states) => self.bring_about(&states, master)?,
             Faults::MasterRestartsWhileSidecarIsSuspended => self.suspend_and_restart(master)?,
@@ -216,6 +217,13 @@ impl MixedHive {
             }
         }
         self.chaos.hive.monitor.allow_flush(may_flush);
+        // With `--sync-replicas`, a sidecar only acts on a master of which it knows that it was elected.
+        let forgets =
+            |[_, sidecar]: &[State; 2]| matches!(sidecar, State::Ended | State::Restarted);
+        self.chaos
+            .hive
+            .monitor
+            .allow_idle_master(states[1..].iter().all(forgets).then_some(master));
         while !parts.is_empty() {
             let index = self.chaos.rng.next_u64() as usize % parts.len();
             let (host, part, steps) = &mut parts[index];

@@ -63,6 +63,8 @@ struct MonitorState {
     canary_required: bool,
     /// The nodes whose Redis may lose the [`CANARY_KEY`] from its memory nevertheless.
     may_flush: Vec<u8>,
+    /// The node whose Redis may keep the role of a master, without writes, while its sidecar is stopped.
+    may_stay_master: Option<u8>,
 }
 
 /// The threads of the checks, which end when the monitor is dropped.
@@ -137,6 +139,11 @@ impl Monitor {
     /// Sets the nodes on which the loss of the [`CANARY_KEY`] is no violation.
     pub fn allow_flush(&self, hosts: Vec<u8>) {
         lock(&self.state).may_flush = hosts;
+    }
+
+    /// Names a master that all other sidecars forget, so that only its own sidecar can demote it.
+    pub fn allow_idle_master(&self, host: Option<u8>) {
+        lock(&self.state).may_stay_master = host;
     }
 
     /// False while a step replaces or destroys the data on purpose.
@@ -306,7 +313,7 @@ struct SplitBrain {
 
 impl SplitBrains {
     fn check(&mut self, net: &NetworkFaults, state: &mut MonitorState, now: Instant) {
-        let MonitorState { probes, violations, .. } = state;
+        let MonitorState { probes, violations, may_stay_master, .. } = state;
         let hosts: Vec<u8> = probes.keys().copied().collect();
         let is_master = |host: &u8| {
             let probe = &probes[host];
@@ -327,6 +334,11 @@ impl SplitBrains {
                     probes_with_writes: 0,
                 });
                 let describe = |text| format!("{a} and {b} {text} at {} ms", now_us() / 1000);
+                if may_stay_master
+                    .is_some_and(|it| [a, b].contains(&it) && net.stopped.contains(&it))
+                {
+                    pair.since = now;
+                }
                 if now - pair.since > MAX_SPLIT_BRAIN && !pair.is_reported {
                     pair.is_reported = true;
                     violations.push(too_late(describe("are both master and reach each other")));
@@ -349,21 +361,27 @@ impl SplitBrains {
 /// accepts writes.
 pub fn self_check_split_brain() -> Result<(), String> {
     // For how many probes the second master saves its data, whether its sidecar is stopped, whether
-    // it accepts writes, and for each violation whether a busy machine excuses it.
-    let cases: [(u32, bool, bool, &[bool]); 8] = [
-        (40, false, false, &[]),
-        (3, true, false, &[]),
-        (3, false, false, &[true]),
-        (0, true, false, &[true]),
-        (0, false, false, &[true]),
-        (40, false, true, &[true, false]),
-        (3, true, true, &[true, false]),
-        (0, false, true, &[true, false]),
+    // the others have forgotten it, whether it accepts writes, and for each violation whether a busy
+    // machine excuses it.
+    let cases: [(u32, bool, bool, bool, &[bool]); 11] = [
+        (40, false, false, false, &[]),
+        (3, true, false, false, &[]),
+        (3, false, false, false, &[true]),
+        (0, true, false, false, &[true]),
+        (0, false, false, false, &[true]),
+        (40, false, false, true, &[true, false]),
+        (3, true, false, true, &[true, false]),
+        (0, false, false, true, &[true, false]),
+        (0, true, true, false, &[]),
+        (0, false, true, false, &[true]),
+        (0, true, true, true, &[false]),
     ];
-    for (saves, is_stopped, writes, expected) in cases {
+    for (saves, is_stopped, is_forgotten, writes, expected) in cases {
         let stopped = is_stopped.then_some(2).into_iter().collect();
         let net = NetworkFaults { stopped, ..NetworkFaults::default() };
-        let (state, mut split_brains) = (Mutex::default(), SplitBrains::default());
+        let may_stay_master = is_forgotten.then_some(2);
+        let state = Mutex::new(MonitorState { may_stay_master, ..MonitorState::default() });
+        let mut split_brains = SplitBrains::default();
         let start = Instant::now();
         for probe in 0..40 {
             for (host, saves, writes) in [(1, false, true), (2, probe < saves, writes)] {
@@ -379,7 +397,8 @@ pub fn self_check_split_brain() -> Result<(), String> {
         }
         let found = &lock(&state).violations;
         if !found.iter().map(|it| is_missed_time_limit(it)).eq(expected.iter().copied()) {
-            return Err(format!("saves {saves}, stopped {is_stopped}, writes {writes}: {found:?}"));
+            let case = format!("saves {saves}, stopped {is_stopped}, forgotten {is_forgotten}");
+            return Err(format!("{case}, writes {writes}: {found:?}"));
         }
     }
     Ok(())
