@@ -95,6 +95,12 @@ fn cases_that_the_checks_once_misjudged_pass() {
     }
 }
 
+/// A node rescues its files and follows. The volume is then lost while the full sync is under way.
+#[test]
+fn a_rescue_may_be_lost_with_its_volume() {
+    assert_eq!(Case::with_wrong_election(87_101_601).run(false).violation, None);
+}
+
 /// Two nodes without a leader remember different masters, but their leases have ended long ago.
 #[test]
 fn a_route_without_a_lease_makes_no_second_master() {

@@ -51,6 +51,8 @@ pub struct SimVolume {
     exits: u32,
     /// A fault: this volume has replaced the one on which the running Redis has opened its files.
     pub(crate) is_unused: bool,
+    /// The rescued copies that were lost with the volume that this one has replaced.
+    lost_rescues: Vec<Dataset>,
     /// Redis is shut down when its sidecar has exited.
     pub(crate) stops_redis: bool,
 }
@@ -73,6 +75,7 @@ impl Default for SimVolume {
             is_full: false,
             exits: 0,
             is_unused: false,
+            lost_rescues: Vec::new(),
             stops_redis: false,
         }
     }
@@ -173,9 +176,10 @@ impl World {
         let is_unsaved = volumes.iter().flat_map(|it| &it.unsaved).any(holds_data);
         let holds_acked = |copy: &Dataset| self.history.acked_missing_from(redis.data, *copy) == 0;
         let is_given_up = volume.named == Some(redis.data) && (volume.is_unused || volume.is_full);
+        let lost_rescues = volume.lost_rescues.iter().filter(|_| volume.is_unused);
         let is_everysec = self.config.persistence == Some(Fsync::EverySec);
         if lost > 0
-            && !volumes.iter().flat_map(|it| &it.rescued).any(holds_acked)
+            && !volumes.iter().flat_map(|it| &it.rescued).chain(lost_rescues).any(holds_acked)
             && !self.excuses(Boundary::UnconfirmedWrites, is_unsaved)
             && !self.excuses(Boundary::DiscardedByPerson, is_given_up)
             && !self.excuses(Boundary::DiscardedByPerson, is_stored_replica && is_abandoned)
@@ -341,7 +345,8 @@ impl World {
     /// Replaces the volume by an empty one. A running Redis uses that only after a restart.
     pub fn lose_volume(&mut self, host: usize) {
         let is_unused = self.hosts[host].redis.alive;
-        self.replace_volume(host, SimVolume { is_unused, ..SimVolume::default() });
+        let lost_rescues = self.hosts[host].volume.rescued.clone();
+        self.replace_volume(host, SimVolume { is_unused, lost_rescues, ..SimVolume::default() });
         self.log(host, || "its volume is lost".into());
     }
 
