@@ -1,7 +1,7 @@
 //! Starts and stops real Redis and Valkey servers. Each gets a loopback address of its own, so that
 //! the address of a dead server keeps refusing connections and no test meets another test's server.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -132,7 +132,7 @@ impl RedisServer {
         }
         // A child that the killed server had just forked still holds the listening socket.
         wait::until("the address is free", || {
-            TcpListener::bind((self.addr.ip, self.addr.port)).is_ok()
+            TcpStream::connect((self.addr.ip, self.addr.port)).is_err()
         });
         self.child = spawn_server(&self.binary, self.addr, &self.dir, &self.flags);
         self.wait_until_up();
