@@ -159,7 +159,6 @@ fn a_restarted_fenced_master_leaves_the_data_of_its_replicas_alone(binary: &Path
     let mut master = master_with_keys(binary);
     let replicas = [synced_replica(binary, &master), synced_replica(binary, &master)];
     let before = replicas.each_ref().map(data_of);
-    master.kill();
     master.restart();
     wait::until("four syncs are refused", || {
         let info = master.info();
@@ -277,7 +276,6 @@ fn a_flushed_replica_is_complete_with_no_keys(binary: &Path) {
 fn a_restart_changes_the_run_id_and_the_replication_id(binary: &Path) {
     let mut server = master_with_keys(binary);
     let before = server.replication_info();
-    server.kill();
     server.restart();
     let after = server.replication_info();
     assert!(after.run_id != before.run_id && after.replid != before.replid);

@@ -54,7 +54,6 @@ async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
         let mut driver = Driver::for_addr(server.addr);
         assert_eq!(next_metadata(&mut driver).await, (run_id, Some(metadata)), "{name}");
 
-        server.kill();
         server.restart();
         let (next_run, metadata) = next_metadata(&mut driver).await;
         assert!(next_run != run_id && metadata.is_none(), "{name}: {metadata:?}");

@@ -260,7 +260,6 @@ async fn a_replica_that_dies_during_its_load_is_reported_and_no_limit_is_raised(
             // absence. Redis reports whole seconds, so the absence has to be long.
             tokio::time::sleep(Duration::from_millis(2_500)).await;
         }
-        replica.kill();
         replica.restart();
     }
     let problem = driver.expect_problem(Code::CopyEnds).await;

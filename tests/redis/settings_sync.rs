@@ -80,7 +80,6 @@ async fn changed_and_reverted_settings_reach_every_successor() {
             set_successors(&pair.driver, [&late, &pair.replica]);
             expect_setting(&late, EVENTS, &events).await;
             if restarts {
-                late.kill();
                 late.restart();
             }
         }
@@ -115,7 +114,6 @@ async fn a_redis_that_restarts_beside_its_sidecar_gets_its_changed_settings_back
     let Some(binary) = system_redis() else { return };
     let mut pair = Pair::start(&binary).await;
     let events = pair.copy_events("KEA").await;
-    pair.master.kill();
     pair.master.restart();
     expect_setting(&pair.master, EVENTS, &events).await;
 }

@@ -123,8 +123,10 @@ impl RedisServer {
         self.child.stop();
     }
 
-    /// Starts a killed server again, with the same address and flags but without its RDB files.
+    /// Kills the server if it still runs, and starts it again with the same address and flags but
+    /// without its RDB files.
     pub fn restart(&mut self) {
+        self.kill();
         for entry in std::fs::read_dir(&self.dir).expect("the directory of the server").flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rdb") {
                 std::fs::remove_file(entry.path()).expect("a file of the server");

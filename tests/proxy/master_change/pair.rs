@@ -91,9 +91,6 @@ impl ReplicatedPair {
             forward_route(self.epoch, self.master.socket_addr()),
             MovePolicy::Failover { replied_before: before },
         );
-        if crash_kind == CrashKind::Frozen {
-            self.replica.kill();
-        }
         self.replica.restart();
         self.replica.follow(&self.master);
     }

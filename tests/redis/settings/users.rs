@@ -88,7 +88,6 @@ async fn users_follow_the_file(binary: &Path) {
     for is_restarted in [false, true] {
         if is_restarted {
             let before = driver.expect_run().await;
-            server.kill();
             server.restart();
             driver.expect_up("a new process", |info| info.run_id != before).await;
         }
