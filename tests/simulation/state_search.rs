@@ -95,6 +95,12 @@ fn cases_that_the_checks_once_misjudged_pass() {
     }
 }
 
+/// A master hangs before it has stored its new term. Its sidecar votes without that copy, and then restarts.
+#[test]
+fn a_vote_without_a_copy_promises_no_rank() {
+    assert_eq!(Case::random(Mode::Persistent, 87_100_576).run(false).violation, None);
+}
+
 /// A node rescues its files and follows. The volume is then lost while the full sync is under way.
 #[test]
 fn a_rescue_may_be_lost_with_its_volume() {

@@ -27,10 +27,10 @@ struct Floor {
 }
 
 impl World {
-    /// A node sends this message to one peer.
+    /// A node sends this message to one peer. A vote without a copy reports no rank, and does not count.
     pub(crate) fn record_reported_rank(&mut self, host: usize, message: &Message) {
         let is_confirmation = matches!(message, Message::MarkerAck(_));
-        if (is_confirmation || matches!(message, Message::Vote(_)))
+        if (is_confirmation || matches!(message, Message::Vote(vote) if vote.copy.is_some()))
             && let Some(copy) = self.reported_copy(host)
             && let Some(term) = copy.term
             && let Some(floor) = self.invariants.ranks.floors.get_mut(&host)
