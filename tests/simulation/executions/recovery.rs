@@ -71,6 +71,26 @@ fn a_master_without_a_volume_hands_over_after_a_failed_attempt() {
     });
 }
 
+/// With `--sync-mode preferred`, restarted servers do not count, so the node that has just handed over wins.
+#[test]
+fn a_master_without_a_volume_that_is_elected_again_hands_over_within_a_minute() {
+    run_scenario(3, durable_volumes, |w| {
+        w.config.sync_preferred = true;
+        let [master, second, third] = start(w);
+        w.lose_volume(master);
+        w.start_writer(master);
+        w.expect(10 * SEC, "the master moves", |w| w.leads(second) || w.leads(third));
+        w.stop_writers();
+        w.run_for(2 * SEC);
+        for host in [second, third] {
+            w.crash_redis(host);
+            w.start_redis(host);
+        }
+        w.expect(10 * SEC, "the master returns", |w| w.leads(master));
+        assert_serves_without_loss(w, second, 60);
+    });
+}
+
 /// A copy that hangs takes no part in an election, so it must not count as a running one either.
 #[test]
 fn two_volumes_start_beside_a_hung_redis() {
