@@ -1,19 +1,14 @@
 """The systems that are compared: how their three nodes are started, stopped and queried."""
 
-import json
 import os
-import signal
-import urllib.request
+from typing import Any
 
-import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
+from redis import RedisError
 
-from network import BENCH_ADDRESS, NODES, SERVICE, Process, address
+from testbed import TIMEOUT, connect, try_wait, wait_until
+from testbed.pods import Hive, Pod
 
 PORT = 6379
-SENTINEL_PORT = 26379
-NO_RETRY = Retry(NoBackoff(), 0)
 # As in a Deployment without volumes, a restarted Redis is empty.
 REDIS_ARGS = [
     "--port", str(PORT), "--bind", "0.0.0.0", "--protected-mode", "no", "--save", "",
@@ -26,216 +21,115 @@ BOOT_FENCE = [
 ]  # fmt: skip
 
 
-def connect(node, port=PORT, timeout=1.0):
-    return redis.Redis(
-        address(node), port, socket_timeout=timeout, socket_connect_timeout=0.3, retry=NO_RETRY
-    )
-
-
-def info(node):
-    """INFO of a node's Redis, `None` if it does not answer."""
-    with connect(node) as client:
+def query(pod: Pod, port: int, *command: str) -> Any:
+    """Returns None if the server does not answer."""
+    with connect(pod.ip, port, 1, socket_connect_timeout=0.3, decode_responses=True) as client:
         try:
-            return client.info()
-        except redis.RedisError:
+            return client.execute_command(*command)
+        except RedisError:
             return None
 
 
-def replicates(node, master):
-    reply = info(node)
-    return (
-        reply is not None
-        and reply.get("master_host") == address(master)
-        and reply.get("master_link_status") == "up"
-    )
+def info(pod: Pod) -> dict:
+    return query(pod, PORT, "INFO") or {}
 
 
-class System:
-    """Three nodes, each a Redis and a companion (a sidecar or a Sentinel)."""
+class System(Hive):
+    """A hive, and the base of the other systems. No Redis has a start script, so that all return equally soon."""
 
-    name = ""
+    title = "redis-hive"
+    way = "proxies"
+    flags: tuple[str, ...] = ()
 
-    def __init__(self, round_dir):
-        self.round_dir = round_dir
-        self.redis = {}
-        self.companions = {}
+    def __init__(self) -> None:
+        # The default of 15 s would only prolong a rolling restart.
+        super().__init__("--drain-timeout=1s", "--log-format=text", *self.flags)
+        self.server = os.environ["HIVE_TEST_REDIS_SERVER"]
 
-    def start(self):
-        for node in NODES:
-            self.start_node(node, first=True)
+    def start_redis(self, pod: Pod) -> None:
+        (pod.data / "dump.rdb").unlink(missing_ok=True)
+        arguments = [*REDIS_ARGS, "--dir", str(pod.data), *self.redis_args(pod)]
+        pod.redis = self.start_container(pod, "redis", self.server, *arguments)
 
-    def start_node(self, node, first=False):
-        self.start_redis(node, first)
-        self.start_companion(node)
-
-    def start_redis(self, node, first=False):
-        directory = self.round_dir.subdir(node, "redis", fresh=True)
-        command = ["redis-server", *REDIS_ARGS, "--dir", str(directory), *self.redis_args(node, first)]
-        self.redis[node] = Process(node, command, self.round_dir.log(f"redis{node}"))
-
-    def kill_redis(self, node):
-        self.redis[node].kill()
-
-    def kill_node(self, node):
-        """Kills Redis and its companion at the same moment."""
-        self.redis[node].signal(signal.SIGKILL)
-        self.companions[node].signal(signal.SIGKILL)
-        self.redis[node].kill()
-        self.companions[node].kill()
-
-    def kill_all(self):
-        for process in [*self.redis.values(), *self.companions.values()]:
-            process.kill()
-
-    def healthy(self):
-        """Whether all nodes are ready and agree on a master, and the other two replicate from it.
-        """
-        master = self.master(NODES)
-        if master is None or self.redis[master].ended():
-            return False
-        if any(node != master and not replicates(node, master) for node in NODES):
-            return False
-        return all(self.ready(node) for node in NODES)
-
-    def redis_args(self, node, first):
-        raise NotImplementedError
-
-    def start_companion(self, node):
-        raise NotImplementedError
-
-    def master(self, nodes):
-        """The master that all running `nodes` report, if its Redis confirms that it is one."""
-        masters = {self.reported_master(node) for node in nodes if not self.companions[node].ended()}
-        if len(masters) != 1:
-            return None
-        master = next(iter(masters))
-        master_info = info(master) if master else None
-        return master if master_info and master_info["role"] == "master" else None
-
-    def reported_master(self, node):
-        raise NotImplementedError
-
-    def ready(self, node):
-        raise NotImplementedError
-
-    def stop_steps(self, node):
-        """Sends SIGTERM as the system's deployment would, and yields until the node has ended."""
-        raise NotImplementedError
-
-    def writer_params(self):
-        """The addresses through which `writer.py` reaches the system."""
-        raise NotImplementedError
-
-
-class Hive(System):
-    name = "redis-hive"
-    sidecar_args: list[str] = []
-
-    def redis_args(self, node, first):
+    def redis_args(self, pod: Pod) -> list[str]:
         return BOOT_FENCE
 
-    def start_companion(self, node):
-        command = [
-            os.environ["HIVE_BIN"], "run", "--service", SERVICE, "--dns-server", f"{BENCH_ADDRESS}:53",
-            # The default of 15 s would only prolong a rolling restart.
-            "--drain-timeout", "1s", "--advertise", address(node), "--log-format", "text", *self.sidecar_args,
-        ]  # fmt: skip
-        self.companions[node] = Process(node, command, self.round_dir.log(f"hive{node}"))
+    def others(self, pod: Pod) -> list[Pod]:
+        return [other for other in self.pods if other is not pod]
 
-    def reported_master(self, node):
-        try:
-            with urllib.request.urlopen(f"http://{address(node)}:6391/status", timeout=0.5) as page:
-                master = json.load(page)["master"]
-        except (OSError, ValueError):
-            return None
-        hosts = {f"{address(other)}:{PORT}": other for other in NODES}
-        return hosts.get(master)
+    def reported_master(self, pod: Pod) -> Pod | None:
+        return self.master_named_by(pod.status())
 
-    def ready(self, node):
-        try:
-            with urllib.request.urlopen(f"http://{address(node)}:6391/readyz", timeout=0.5) as page:
-                return page.status == 200
-        except OSError:
+    def agreed_master(self, pods: list[Pod]) -> Pod | None:
+        """The master that all `pods` report, if its Redis confirms that it is one."""
+        master, *others = {self.reported_master(pod) for pod in pods}
+        return master if master and not others and info(master).get("role") == "master" else None
+
+    def master(self) -> Pod:
+        return wait_until("there is one master", lambda: self.agreed_master(self.working_pods()))
+
+    def is_replicating(self, pods: list[Pod]) -> bool:
+        """Whether one of `pods` is their master, and the others replicate from it."""
+        master = self.agreed_master(pods)
+        if master is None or master not in pods:
             return False
+        replicas = (info(pod) for pod in pods if pod is not master)
+        return all((it.get("master_host"), it.get("master_link_status")) == (master.ip, "up") for it in replicas)
 
-    def stop_steps(self, node):
-        # In the manifests, Redis is a native sidecar and so stops last.
-        for process in (self.companions[node], self.redis[node]):
-            process.signal(signal.SIGTERM)
-            while not process.ended():
-                yield
+    def wait_for_failover(self, failed: Pod) -> None:
+        wait_until("there is another master", lambda: self.is_replicating(self.others(failed)))
 
-    def writer_params(self):
-        return {"proxies": [address(node) for node in NODES]}
+    def wait_until_healthy(self) -> None:
+        wait_until("all are healthy", lambda: self.is_replicating(self.pods) and all(map(self.is_ready, self.pods)))
+
+    def stop(self, pod: Pod) -> None:
+        """Sends SIGTERM as the system's deployment would, and waits until the pod has ended."""
+        pod.stop()
 
 
-class HiveWithQuorum(Hive):
-    name = "redis-hive --quorum 2"
-    sidecar_args = ["--quorum", "2"]
+class HiveWithQuorum(System):
+    title = "redis-hive --quorum 2"
+    flags = ("--quorum=2",)
 
 
 class Sentinel(System):
-    name = "Sentinel"
+    title = "Sentinel"
+    way = "sentinels"
 
-    def redis_args(self, node, first):
-        announce = ["--replica-announce-ip", address(node)]
-        # Like the usual entry points of images, a restarted Redis asks the Sentinels for the
-        # master.
-        master = 1 if first else self.master_for_restart()
-        return announce if master == node else [*announce, "--replicaof", address(master), str(PORT)]
+    def redis_args(self, pod: Pod) -> list[str]:
+        # Like the usual entry points of images, a restarted Redis asks the Sentinels for the master.
+        master = next(filter(None, map(self.reported_master, self.pods)), self.pods[0])
+        return ["--replica-announce-ip", pod.ip, *([] if master is pod else ["--replicaof", master.ip, str(PORT)])]
 
-    def master_for_restart(self):
-        for node in NODES:
-            named = self.reported_master(node)
-            if named:
-                return named
-        return 1
-
-    def start_companion(self, node):
-        directory = self.round_dir.subdir(node, "sentinel")
-        config = directory / "sentinel.conf"
-        # The file survives a restart. Otherwise the Sentinel would get a new id, and be counted
-        # twice.
+    def start_sidecar(self, pod: Pod) -> None:
+        config = pod.data / "sentinel.conf"
+        # The file survives a restart. Otherwise the Sentinel would get a new id, and be counted twice.
         if not config.exists():
             config.write_text(
-                f"port {SENTINEL_PORT}\nbind 0.0.0.0\nprotected-mode no\ndir {directory}\n"
-                f"sentinel announce-ip {address(node)}\n"
-                f"sentinel monitor mymaster {address(1)} {PORT} 2\n"
+                f"port {self.SENTINEL_PORT}\nbind 0.0.0.0\nprotected-mode no\ndir {pod.data}\n"
+                f"sentinel announce-ip {pod.ip}\n"
+                f"sentinel monitor mymaster {self.pods[0].ip} {PORT} 2\n"
                 "sentinel down-after-milliseconds mymaster 1000\n"
             )
-        command = ["redis-server", str(config), "--sentinel"]
-        self.companions[node] = Process(node, command, self.round_dir.log(f"sentinel{node}"))
+        pod.sidecar = self.start_container(pod, "sentinel", self.server, str(config), "--sentinel")
 
-    def query(self, node, *words):
-        with connect(node, SENTINEL_PORT, 0.5) as client:
-            try:
-                return client.execute_command("SENTINEL", *words)
-            except redis.RedisError:
-                return None
+    def ask(self, pod: Pod, command: str) -> Any:
+        return query(pod, self.SENTINEL_PORT, "SENTINEL", command, "mymaster")
 
-    def reported_master(self, node):
-        reply = self.query(node, "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        hosts = {address(other).encode(): other for other in NODES}
-        return hosts.get(reply[0]) if reply else None
+    def reported_master(self, pod: Pod) -> Pod | None:
+        reply = self.ask(pod, "GET-MASTER-ADDR-BY-NAME")
+        return next((each for each in self.pods if reply and each.ip == reply[0]), None)
 
-    def ready(self, node):
-        if self.query(node, "CKQUORUM", "mymaster") is None:
-            return False
-        others = self.query(node, "SENTINELS", "mymaster") or []
-        replicas = self.query(node, "REPLICAS", "mymaster") or []
-        healthy_replicas = [replica for replica in replicas if flags(replica) == {"slave"}]
-        return len([other for other in others if flags(other) == {"sentinel"}]) == 2 and len(healthy_replicas) == 2
+    def is_ready(self, pod: Pod) -> bool:
+        flags = [entry["flags"] for kind in ("SENTINELS", "REPLICAS") for entry in self.ask(pod, kind) or []]
+        return flags.count("sentinel") == flags.count("slave") == 2 and self.ask(pod, "CKQUORUM") is not None
 
-    def stop_steps(self, node):
+    def stop(self, pod: Pod) -> None:
         # Kubernetes signals both containers of the pod at the same moment.
-        both = (self.redis[node], self.companions[node])
-        for process in both:
-            process.signal(signal.SIGTERM)
-        while not all(process.ended() for process in both):
-            yield
-
-    def writer_params(self):
-        return {"sentinels": [[address(node), SENTINEL_PORT] for node in NODES]}
+        for process in (pod.redis, pod.sidecar):
+            process.terminate()
+        for process in (pod.redis, pod.sidecar):
+            process.wait(TIMEOUT)
 
 
 class SentinelWithPreStop(Sentinel):
@@ -245,29 +139,18 @@ class SentinelWithPreStop(Sentinel):
     another master.
     """
 
-    name = "Sentinel with preStop"
+    title = "Sentinel with preStop"
 
-    def stop_steps(self, node):
-        if self.reported_master(node) == node:
-            with connect(node) as client:
-                client.execute_command("CLIENT", "PAUSE", 22_000, "WRITE")
-            self.query(node, "FAILOVER", "mymaster")
-            for _ in range(400):
-                others = [self.reported_master(other) for other in NODES if other != node]
-                if all(named and named != node for named in others):
-                    break
-                yield
-        yield from super().stop_steps(node)
+    def stop(self, pod: Pod) -> None:
+        if self.reported_master(pod) is pod:
+            query(pod, PORT, "CLIENT", "PAUSE", "22000", "WRITE")
+            self.ask(pod, "FAILOVER")
+            try_wait(lambda: all(self.reported_master(it) not in (None, pod) for it in self.others(pod)), 10, 0.02)
+        super().stop(pod)
 
 
-def flags(entry):
-    fields = dict(entry) if isinstance(entry, dict) else dict(zip(entry[::2], entry[1::2]))
-    reply = fields.get("flags", fields.get(b"flags", ""))
-    return set(reply.decode().split(",") if isinstance(reply, bytes) else str(reply).split(","))
-
-
-SYSTEMS = {
-    "hive": Hive,
+SYSTEMS: dict[str, type[System]] = {
+    "hive": System,
     "sentinel": Sentinel,
     "hive-quorum": HiveWithQuorum,
     "sentinel-prestop": SentinelWithPreStop,

@@ -1,12 +1,6 @@
-"""Counting and printing checks, and waiting for conditions."""
+"""Counting and printing checks."""
 
 import contextlib
-import time
-
-# The limit in seconds for anything that should take one or two. It is this long so that the result
-# does not depend on who gets the CPU.
-TIMEOUT = 30
-POLL_INTERVAL = 0.02
 
 
 class Checks:
@@ -35,21 +29,3 @@ class Checks:
             self.that(description, False, f"{type(error).__name__}: {error}")
         else:
             self.that(description, True)
-
-
-def try_wait(condition, timeout=TIMEOUT):
-    """Polls `condition` and returns its first true value, or None after `timeout`."""
-    deadline = time.monotonic() + timeout
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            return None
-        time.sleep(POLL_INTERVAL)
-    return value
-
-
-def wait_until(description, condition):
-    """Like `try_wait`, but raises TimeoutError instead of returning None."""
-    value = try_wait(condition)
-    if value is None:
-        raise TimeoutError(f"waited {TIMEOUT} s in vain until {description}")
-    return value

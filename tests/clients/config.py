@@ -7,7 +7,6 @@ import sys
 from dataclasses import dataclass
 
 HERE = pathlib.Path(__file__).parent
-ROOT = HERE.resolve().parents[1]
 
 
 @dataclass(frozen=True)
@@ -46,9 +45,6 @@ class Config:
         self.work_dir = pathlib.Path(work_dir)
         self.switchovers = int(os.environ.get("HIVE_CLIENTS_ROUNDS", "3"))
         self.failovers = max(1, self.switchovers // 4)
-        self.binary = os.environ["HIVE_BIN"]
-        self.server = os.environ["HIVE_TEST_REDIS_SERVER"]
-        self.pool_mode = os.environ.get("HIVE_TEST_POOL_MODE", "session")
         self.cli = shutil.which("redis-cli") or shutil.which("valkey-cli")
 
     def command(self, script):

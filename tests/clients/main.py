@@ -4,7 +4,6 @@ A module in `parts/` starts a hive, changes its master and checks the results. T
 run in processes of their own, from the folder of `programs/` that the part names.
 """
 
-import signal
 import sys
 import time
 
@@ -48,8 +47,6 @@ def main(work_dir, *names):
     unknown = set(names) - set(PARTS)
     if unknown:
         sys.exit(f"tests/clients/run: no part {', '.join(unknown)}; there are: {' '.join(PARTS)}")
-    # The exception leaves all `with` blocks, which end the processes that they started.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
     config = Config(work_dir)
     started = time.monotonic()
     results = [run_part(name, config) for name in names or DEFAULT_PARTS]

@@ -1,4 +1,4 @@
-"""Child processes: the programs that use the client libraries, and helpers to end any child."""
+"""The programs that use the client libraries."""
 
 import contextlib
 import json
@@ -8,10 +8,10 @@ import queue
 import subprocess
 import threading
 
-from checks import TIMEOUT
+from testbed import TIMEOUT
 
 # In seconds. Before a program answers, it may have to start, or to wait for its last requests.
-ANSWER_TIMEOUT = 4 * TIMEOUT
+ANSWER_TIMEOUT = 2 * TIMEOUT
 # The state in /proc/net/tcp.
 ESTABLISHED = "01"
 
@@ -28,7 +28,7 @@ class Program:
         self.name = name
         self.process = subprocess.Popen(
             # Real clients run on other machines, and take no CPU time from the nodes.
-            guarded(["nice", "-n", "5", *command, json.dumps(params)]),
+            ["nice", "-n", "5", *command, json.dumps(params)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -89,18 +89,3 @@ class Program:
             if remote in remote_ports and columns[3] == ESTABLISHED and f"socket:[{columns[9]}]" in files:
                 connections.add((local, columns[9]))
         return connections
-
-
-def guarded(command):
-    """Wraps a command so that it ends with this process, even if this process is killed."""
-    return [os.environ["HIVE_BIN"], "dev", "--guard", str(os.getpid()), "--", *map(str, command)]
-
-
-def terminate(process):
-    """Gives a process the chance to end its own children, and kills it if it does not exit."""
-    process.terminate()
-    try:
-        process.wait(10)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()

@@ -22,16 +22,15 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
 
-from outages.variants import WAYS
+from outages.feeder import TAGS, Feeder
+from outages.variants import WAYS, Variant
 
-# In a cluster of three shards, these hash tags belong to the shards 0, 1 and 2.
-TAGS = "bda"
 # These libraries have a client-side cache, but not in this way. Jedis and redis-py refuse the Valkey of the cluster.
 WITHOUT_CACHE = {"hive": (), "sentinel": ("go-redis",), "cluster": ("spring-boot", "jedis", "redis-py")}
 starts = itertools.count()
 
 
-def roles_of(variant):
+def roles_of(variant: Variant) -> list[str]:
     roles = [*(f"write-{tag}" for tag in TAGS), "pop", "message"]
     if variant.library == "spring-boot":
         roles.append("write-session")
@@ -48,11 +47,11 @@ class Gap:
     is_open: bool
     seconds: float
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"{self.seconds:.0f}+ s" if self.is_open else f"{self.seconds:.1f} s"
 
 
-def longest_gap(times, start, settled, end):
+def longest_gap(times: list[float], start: float, settled: float, end: float) -> Gap:
     """The gap is open if there was no progress between `settled` and `end`."""
     times = [start, *(each for each in times if start < each < end), end]
     return Gap(times[-2] < settled, max(later - earlier for earlier, later in itertools.pairwise(times)))
@@ -64,21 +63,23 @@ class Outcome:
     gaps: dict[str, Gap]
     write_errors: Counter
     lost: int
+    # The lost writes that were acknowledged after the servers had recovered.
+    lost_afterwards: int
     repeated: int
 
-    def __str__(self):
+    def __str__(self) -> str:
         gaps = ", ".join(f"{role} {gap}" for role, gap in self.gaps.items())
         errors = "".join(f" ({text[:120]})" for text, _ in self.write_errors.most_common(1))
         return f"{gaps}; {self.lost} lost, {self.repeated} repeated, {self.write_errors.total()} errors{errors}"
 
 
 class Application:
-    def __init__(self, variant, launcher):
+    def __init__(self, variant: Variant, launcher: list[str]) -> None:
         self.variant = variant
         self.name = f"{variant}-{next(starts)}"
         # For each role, the time and the number of each progress.
-        self.progress = {role: [(0, -1)] for role in roles_of(variant)}
-        self.errors = defaultdict(list)
+        self.progress = {role: [(0.0, -1)] for role in roles_of(variant)}
+        self.errors: dict[str, list[tuple[float, str]]] = defaultdict(list)
         self.log = (variant.folder / f"{self.name}.log").open("a", buffering=1)
         self.process = subprocess.Popen(
             [*launcher, *variant.command(), self.name],
@@ -92,13 +93,13 @@ class Application:
         )
         threading.Thread(target=self.read_output, daemon=True).start()
 
-    def stop(self):
+    def stop(self) -> None:
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
 
-    def read_output(self):
-        for line in self.process.stdout:
+    def read_output(self) -> None:
+        for line in self.process.stdout or ():
             role, _, result = line.strip().partition(" ")
             if role not in self.progress or not result.isdigit():
                 self.log.write(f"{time.strftime('%X')} {line}")
@@ -106,10 +107,10 @@ class Application:
             elif int(result) > self.progress[role][-1][1]:
                 self.progress[role].append((time.monotonic(), int(result)))
 
-    def stalled_roles(self, since):
+    def stalled_roles(self, since: float) -> list[str]:
         return [role for role, progress in self.progress.items() if progress[-1][0] < since]
 
-    def outcome(self, start, settled, end, feeder):
+    def outcome(self, start: float, settled: float, end: float, feeder: Feeder) -> Outcome:
         gaps = {role: longest_gap([at for at, _ in each], start, settled, end) for role, each in self.progress.items()}
         writers = [role for role in gaps if role.startswith("write")]
         slowest = max(gaps.pop(role) for role in writers)
@@ -117,5 +118,6 @@ class Application:
         copies = []
         for tag in TAGS:
             stored = Counter(feeder.read_list(tag, self.name))
-            copies += [stored[number] for at, number in self.progress[f"write-{tag}"] if start < at < end]
-        return Outcome({"write": slowest, **gaps}, errors, copies.count(0), sum(count > 1 for count in copies))
+            copies += [(at, stored[number]) for at, number in self.progress[f"write-{tag}"] if start < at < end]
+        lost, repeated = [at for at, count in copies if count == 0], sum(count > 1 for _, count in copies)
+        return Outcome({"write": slowest, **gaps}, errors, len(lost), sum(at > settled for at in lost), repeated)

@@ -3,16 +3,18 @@
 import itertools
 import threading
 import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import Self
 
 import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
-from checks import wait_until
-from outages.application import TAGS
+from testbed import connect, wait_until
 
+# In a cluster of three shards, these hash tags belong to the shards 0, 1 and 2.
+TAGS = "bda"
 INTERVAL = 0.25
+Address = tuple[str, int]
 
 
 class Feeder:
@@ -21,35 +23,35 @@ class Feeder:
     `addresses` returns the host and the port of each pod that works.
     """
 
-    def __init__(self, addresses, password):
+    def __init__(self, addresses: Callable[[], list[Address]], password: str) -> None:
         self.addresses = addresses
-        self.options = {"password": password, "socket_timeout": 1, "retry": Retry(NoBackoff(), 0), "protocol": 2}
-        self.clients = {}
-        self.last_address = {}
-        self.queues = []
+        self.options: dict = {"password": password, "protocol": 2}
+        self.clients: dict[Address, redis.Redis] = {}
+        self.last_address: dict[str, Address] = {}
+        self.queues: list[str] = []
         # When all shards have taken a write.
-        self.times = [0]
+        self.times = [0.0]
         self.stopping = threading.Event()
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         threading.Thread(target=self.feed, daemon=True).start()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.stopping.set()
 
-    def feed(self):
+    def feed(self) -> None:
         for tick in itertools.takewhile(lambda _: not self.stopping.wait(INTERVAL), itertools.count()):
             for_readers = [("PUBLISH", "{b}ticks", tick), *(("RPUSH", queue, tick) for queue in self.queues)]
             writes = [self.execute(tag, ("SET", f"{{{tag}}}tick", tick)) for tag in TAGS]
             if all(writes) and self.execute("b", *for_readers):
                 self.times.append(time.monotonic())
 
-    def execute(self, tag, *commands):
+    def execute(self, tag: str, *commands: tuple) -> list | None:
         """Returns the replies, or None if no pod serves this hash tag."""
         for address in sorted(self.addresses(), key=lambda each: each != self.last_address.get(tag)):
             if address not in self.clients:
-                self.clients[address] = redis.Redis(*address, socket_connect_timeout=0.2, **self.options)
+                self.clients[address] = connect(*address, 1, socket_connect_timeout=0.2, **self.options)
             pipeline = self.clients[address].pipeline(transaction=False)
             for command in commands:
                 pipeline.execute_command(*command)
@@ -59,11 +61,11 @@ class Feeder:
                 return replies
         return None
 
-    def read_list(self, tag, name):
+    def read_list(self, tag: str, name: str) -> Iterator[int]:
         replies = wait_until("a list can be read", lambda: self.execute(tag, ("LRANGE", f"{{{tag}}}{name}", 0, -1)))
         return map(int, replies[0])
 
-    def wait_for_writes(self):
+    def wait_for_writes(self) -> None:
         # The first of them may have begun before this call.
         wanted = len(self.times) + 2
         wait_until("the servers take writes", lambda: len(self.times) >= wanted)

@@ -1,45 +1,29 @@
-"""Runs a hive or a cluster and its applications through events, in namespaces that end with the run."""
+"""Runs a hive or a cluster and its applications through events."""
 
-import os
-import pickle
-import shutil
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
+from collections.abc import Iterator
 
-from config import HERE
 from outages.feeder import Feeder
-from outages.network import Network
-from outages.observer import Observer
-from outages.pods import PASSWORD, ClusterPods, HivePods
-from process import guarded
+from outages.observer import Observer, Result
+from outages.variants import Variant, build
+from testbed.pods import DURABLE, PASSWORD, Cluster, Hive, Pods
+
+# Real applications run on other machines, and take no CPU time from the pods.
+LAUNCHER = ["nice", "-n", "5", "env", f"REDIS_PASSWORD={PASSWORD}"]
 
 
-def measure(variants, events, work_dir):
-    """Returns a `Result` for each variant and event. If the run breaks off, the logs of the pods stay."""
-    folder = Path(tempfile.mkdtemp(prefix="pods-", dir=work_dir))
-    unshare = ["unshare", "--net", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc"]
-    unshare += ["--map-root-user"] if os.geteuid() != 0 else []
-    command = guarded([*unshare, sys.executable, "-m", "outages.measure", folder])
-    environment = {**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "no_proxy": "*"}
-    subprocess.run(command, input=pickle.dumps((variants, events)), cwd=HERE, env=environment, check=True)
-    results = pickle.loads((folder / "results").read_bytes())
-    if not os.environ.get("HIVE_DEV_KEEP"):
-        shutil.rmtree(folder)
-    return results
-
-
-def run_events(folder, variants, events):
-    network = Network(folder)
+def measure(variants: list[Variant], events: list[str], is_timed: bool) -> Iterator[Result]:
+    """The variants share one way to connect. In a timed run a hive has the default settings, and else it is durable."""
+    build(variants)
+    way = variants[0].way
     if variants[0].is_cluster:
-        pods = ClusterPods(network, folder, has_pod_services=variants[0].way == "pod-services")
+        pods: Pods = Cluster(has_pod_services=way == "pod-services")
     else:
-        pods = HivePods(network, folder)
-    with Feeder(pods.addresses, PASSWORD) as feeder:
+        pods = Hive(f"--sentinel-port={Hive.SENTINEL_PORT}", *(() if is_timed else DURABLE), has_password=True)
+    with pods, Feeder(pods.addresses, PASSWORD) as feeder, Observer(variants, feeder, LAUNCHER, is_timed) as observer:
+        if isinstance(pods, Hive) and way == "proxy":
+            flags = [f"--service={pods.name}-peers", f"--pool-mode={pods.pool_mode}"]
+            pods.spawn("proxy", [pods.binary, "proxy", *flags], {})
         feeder.wait_for_writes()
-        # Real applications run on other machines, and take no CPU time from the pods.
-        observer = Observer(variants, feeder, ["nice", "-n", "5", "env", f"REDIS_PASSWORD={PASSWORD}"])
         for event in events:
             pods.restart_failed_pods()
             if event == "dead-machine":
@@ -49,10 +33,3 @@ def run_events(folder, variants, events):
             observer.replace_stalled_applications()
             pods.route_only_to(None)
             yield from observer.observe(event, getattr(pods, event.replace("-", "_")))
-
-
-if __name__ == "__main__":
-    results = list(run_events(Path(sys.argv[1]), *pickle.load(sys.stdin.buffer)))
-    Path(sys.argv[1], "results").write_bytes(pickle.dumps(results))
-    # This is the first process of its namespace, so the kernel ends all others.
-    os._exit(0)

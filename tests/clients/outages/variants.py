@@ -8,12 +8,14 @@ beside copies of the library's program and of the shared files of its language.
 import os
 import re
 import subprocess
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from config import HERE, ROOT
+from testbed import ROOT
 
+HERE = ROOT / "tests/clients"
 PROGRAMS = HERE / "programs" / "outages"
 LANGUAGES = {
     "spring-boot": "java",
@@ -35,14 +37,22 @@ BLOCK = re.compile(r"^<!-- tested: ([^>]*) -->\n```(\w+)\n(.*?)^```", re.DOTALL 
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-XX:-UsePerfData"]
 
 
+def select(text: str, *groups: Collection[str]) -> list[list[str]]:
+    """For each group, the choices that the text names between commas, or all if it names none of them."""
+    words, known = set(text.replace(",", " ").split()), [choice for group in groups for choice in group]
+    if unknown := words.difference(known):
+        raise ValueError(f"{', '.join(unknown)} is unknown: choose from {', '.join(known)}")
+    return [[choice for choice in group if choice in words] or list(group) for group in groups]
+
+
 @cache
-def installed(language):
+def installed(language: str) -> Path:
     """Installs the libraries of a language, and returns the folder of all languages."""
     return Path(subprocess.check_output([HERE / "install", language], text=True).strip())
 
 
 @cache
-def version(library):
+def version(library: str) -> str:
     """The installed version of a library."""
     script = {
         "java": f"ls java/{library}/{library}-[0-9]*",
@@ -52,7 +62,7 @@ def version(library):
         "node": f"grep '\"version\"' node/node_modules/{library.removeprefix('node-')}/package.json",
     }[LANGUAGES[library]]
     output = subprocess.check_output(script, shell=True, cwd=installed(LANGUAGES[library]), text=True)
-    return re.search(r"\d+\.\d+\.\d+", output)[0]
+    return re.findall(r"\d+\.\d+\.\d+", output)[0]
 
 
 @dataclass(frozen=True)
@@ -61,27 +71,27 @@ class Variant:
     way: str
     settings: str
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"{self.library}_{self.way}_{self.settings}".replace("-", "_")
 
     @property
-    def language(self):
+    def language(self) -> str:
         return LANGUAGES[self.library]
 
     @property
-    def is_cluster(self):
+    def is_cluster(self) -> bool:
         return WAYS[self.way] == "cluster"
 
     @property
-    def folder(self):
+    def folder(self) -> Path:
         """Node.js and Go look for libraries above this folder."""
         return installed(self.language) / self.language / "outages" / str(self)
 
     @property
-    def class_path(self):
+    def class_path(self) -> str:
         return f"{self.folder}:{self.folder.parent}:{self.folder.parents[1]}/{self.library}/*"
 
-    def command(self):
+    def command(self) -> list[str]:
         return {
             "java": [*JAVA, "-cp", self.class_path, f"{self}.Main"],
             "go": [f"{self.folder}/main"],
@@ -90,7 +100,7 @@ class Variant:
             "node": ["node", f"{self.folder}/main.mjs"],
         }[self.language]
 
-    def blocks(self):
+    def blocks(self) -> Iterator[tuple[str, str]]:
         """Yields the language and the text of each block of this variant."""
         page = ROOT / "docs" / "connect" / f"{self.language.replace('node', 'javascript')}.md"
         page = page if self.settings == "manual" else PROGRAMS / self.library / "defaults.md"
@@ -99,13 +109,13 @@ class Variant:
                 code = re.sub(r".*only with TLS\n", "", code)
                 yield language, code.replace("redis-hive-write", "127.0.0.1") if self.way == "proxy" else code
 
-    def files(self):
+    def files(self) -> dict[str, str]:
         pattern = f"*.{EXTENSIONS[self.language]}"
         sources = [*PROGRAMS.glob(pattern), *(PROGRAMS / self.library).glob(pattern)]
         files = {path.name: path.read_text() for path in sources}
         code = [text for language, text in self.blocks() if language != "yaml"]
         if self.language == "java":
-            files |= {re.search(r"^class (\w+)", text, re.MULTILINE)[1] + ".java": text for text in code}
+            files |= {re.findall(r"^class (\w+)", text, re.MULTILINE)[0] + ".java": text for text in code}
             # With a package for each variant, one run of the compiler is enough for a library.
             files = {name: f"package {self}; {text}" for name, text in files.items()}
             files["application.yaml"] = "---\n".join(text for language, text in self.blocks() if language == "yaml")
@@ -119,7 +129,7 @@ class Variant:
             files["settings.py"] = "\n".join(code)
         return files
 
-    def write(self):
+    def write(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
         for old in self.folder.glob("*.*"):
             old.unlink()
@@ -127,13 +137,13 @@ class Variant:
             (self.folder / name).write_text(text)
 
 
-def build(variants):
+def build(variants: list[Variant]) -> None:
     for variant in variants:
         variant.write()
         if variant.language == "go":
             go = installed("go") / "go/toolchain/bin/go"
             environment = {**os.environ, "CGO_ENABLED": "0"}
-            command = [go, "build", "-buildvcs=false", "-ldflags=-s", "-o=main"]
+            command = [str(go), "build", "-buildvcs=false", "-ldflags=-s", "-o=main"]
             subprocess.run(command, cwd=variant.folder, env=environment, check=True)
     for library in {variant.library for variant in variants if variant.language == "java"}:
         group = [variant for variant in variants if variant.library == library]

@@ -7,9 +7,9 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 from config import CLIENTS, HERE
-from hive import Hive
 from parts.recorder import Recorder
 from process import ANSWER_TIMEOUT
+from testbed.pods import PATIENT, Hive
 
 DOCUMENT = HERE.parent.parent / "docs" / "reference" / "client-libraries.md"
 CONCURRENT_PROGRAMS = 3
@@ -17,7 +17,7 @@ OPTIONS = {"name": "me", "user": "default", "password": "secret", "database": 2}
 
 
 def run(checks, config):
-    with Hive(config) as hive:
+    with Hive(*PATIENT) as hive:
         for table, options in (("connect", {}), ("options", OPTIONS)):
             rows = list(table_rows(table))
             checks.that(f"the table `{table}` has all clients", len(rows) == len(CLIENTS), rows)

@@ -2,14 +2,14 @@
 
 from contextlib import ExitStack
 
-from hive import Hive
 from parts.load import stalled_programs, start_loads, total, wait_for_progress
+from testbed.pods import PATIENT, Hive
 
 SESSIONS = [("idempotent", 0.02)] * 4
 
 
 def run(checks, config):
-    with Hive(config) as hive, ExitStack() as stack:
+    with Hive(*PATIENT) as hive, ExitStack() as stack:
         loads = start_loads(stack, config, [hive.endpoint], SESSIONS, retries=True)
         for _ in range(config.switchovers):
             hive.switchover()
@@ -22,11 +22,10 @@ def run(checks, config):
             print(f"# {load.name}: {total(report, 'errors')} errors in the switchovers", flush=True)
         stalled = []
         for _ in range(config.failovers):
-            master = hive.wait_until_stable()
-            others = hive.kill(master)
+            hive.remove_master()
             stalled += stalled_programs(loads)
-            hive.wait_until_stable(others)
-            hive.restart(master)
+            hive.wait_until_stable()
+            hive.restart_failed_pods()
         hive.wait_until_stable()
         for load in loads:
             description = f"{load.name}: continues after each of {config.failovers} failovers"

@@ -6,10 +6,9 @@ import time
 
 import redis
 
-from checks import TIMEOUT
 from config import CLIENTS
-from hive import Hive
-from process import guarded
+from testbed import TIMEOUT
+from testbed.pods import PATIENT, Hive
 
 SCANNED_KEYS = 2_000
 SCRIPTS = {
@@ -24,7 +23,7 @@ SCRIPT_TIMEOUT = 120
 
 
 def run(checks, config):
-    with Hive(config) as hive:
+    with Hive(*PATIENT) as hive:
         write_scanned_keys(hive)
         # One at a time: several values of 100 MB would overflow the replication buffers, and each
         # script assumes that a blocked client is its own.
@@ -49,7 +48,7 @@ def write_scanned_keys(hive):
 def run_script(checks, client, command):
     """Turns each line `ok FEATURE` or `FAILED FEATURE: REASON` of the script into a check."""
     try:
-        result = subprocess.run(guarded(command), capture_output=True, text=True, timeout=SCRIPT_TIMEOUT)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=SCRIPT_TIMEOUT)
         output, code, errors = result.stdout, result.returncode, result.stderr
     except subprocess.TimeoutExpired as expired:
         output, code, errors = (expired.stdout or b"").decode(), None, f"not finished after {SCRIPT_TIMEOUT} s"
@@ -61,5 +60,5 @@ def run_script(checks, client, command):
             feature, _, reason = feature.partition(": ")
             checks.that(f"{client.name}: {feature}", False, reason)
         elif outcome == "SKIPPED":
-            print(f"SKIPPED {checks.part}: {client.name}: {feature}", flush=True)
+            print(f"==== SKIPPED: {checks.part}: {client.name}: {feature}", flush=True)
     checks.that(f"{client.name}: the script ran to its end", code == 0, f"code {code}: {errors[-2000:]}")

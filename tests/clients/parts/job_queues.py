@@ -7,43 +7,38 @@ its number to the file `DONE`.
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack
 
-from checks import try_wait
-from config import HERE, ROOT
-from hive import Hive
-from process import guarded, terminate
+from config import HERE
+from testbed import ROOT, try_wait
+from testbed.pods import DURABLE, PASSWORD, Hive
 
 PROGRAMS = HERE / "programs" / "job_queues"
 RECIPE = ROOT / "deploy" / "recipes" / "job-queue"
-PASSWORD = "0123456789abcdef"
 CONSUMERS = 2
 
 
 def run(checks, config):
-    # This script installs only when it is needed, because Ruby and Celery are large.
     python = subprocess.check_output([PROGRAMS / "install", config.work_dir], text=True).strip()
     # Node.js finds packages only above a script, so the recipe is copied to them.
     shutil.copy(RECIPE / "bullmq.mjs", config.work_dir / "node" / "recipe.mjs")
     bullmq = config.command("job_queues/bullmq.mjs")
     sidekiq = PROGRAMS / "sidekiq_jobs.rb"
     celery = [python, "-m", "celery", "--app=celery_jobs", "worker", f"--concurrency={CONSUMERS}"]
-    with Hive(config, durable=True, password=PASSWORD) as hive, ExitStack() as stack:
+    with Hive(*DURABLE, has_password=True) as hive:
 
         def start(name, worker, producer, lost_in_crash):
             queue = Queue(name, config.work_dir, lost_in_crash)
-            url = f"redis://:{PASSWORD}@127.0.0.1:{hive.endpoint[1]}"
+            url = f"redis://:{PASSWORD}@{hive.endpoint[0]}:6379"
             env = {**os.environ, "REDIS_URL": url, "QUEUED": queue.queued, "DONE": queue.done}
             env["PYTHONPATH"] = f"{PROGRAMS}:{RECIPE}"
-            log = stack.enter_context((config.work_dir / f"{name}.log").open("w"))
             for command in (worker, producer):
-                stack.callback(terminate, subprocess.Popen(guarded(command), env=env, stdout=log, stderr=log))
+                hive.spawn(name, command, env)
             return queue
 
         # With BRPOP, the job that is on its way to a consumer is no longer in Redis. Celery also
         # reserves four tasks for each process, which may return to the queue only after an hour.
         queues = [
-            start("Sidekiq", ["sidekiq", "-c", CONSUMERS, "-r", sidekiq], ["ruby", sidekiq], CONSUMERS),
+            start("Sidekiq", ["sidekiq", "-c", str(CONSUMERS), "-r", sidekiq], ["ruby", sidekiq], CONSUMERS),
             start("Celery", celery, [python, PROGRAMS / "celery_jobs.py"], 1 + 4 * CONSUMERS),
             start("BullMQ", [*bullmq, "work"], [*bullmq, "produce"], 0),
         ]
@@ -54,9 +49,9 @@ def run(checks, config):
             for queue in queues:
                 queue.check(checks, f"after switchover {number}", 0)
         for number in range(1, config.failovers + 1):
-            master = hive.wait_until_stable()
-            hive.wait_until_stable(hive.kill(master))
-            hive.restart(master)
+            hive.remove_master()
+            hive.wait_until_stable()
+            hive.restart_failed_pods()
             for queue in queues:
                 queue.check(checks, f"after failover {number}", number * queue.lost_in_crash)
 

@@ -1,26 +1,26 @@
 """BullMQ and RQ work through switchovers: no job is lost, and none runs twice."""
 
 import os
-import subprocess
 import sys
 from contextlib import ExitStack
 
 from config import HERE
-from hive import Hive
 from parts.load import duplicate_numbers, lost_numbers, wait_for_progress
-from process import Program, guarded, terminate
+from process import Program
+from testbed.pods import PATIENT, Hive
 
 # RQ's default worker forks a process for each job, and the simple one does not.
 RQ_WORKERS = ["rq.Worker", "rq.SimpleWorker"]
 
 
 def run(checks, config):
-    with Hive(config) as hive, ExitStack() as stack:
+    with Hive(*PATIENT) as hive, ExitStack() as stack:
         host, port = hive.endpoint
         done_file = config.work_dir / "rq-done"
         done_file.write_text("")
         for worker_class in RQ_WORKERS:
-            stack.callback(terminate, start_rq_worker(config, worker_class, port))
+            command = [sys.executable, "-m", "rq.cli", "worker", "-w", worker_class, "--url", f"redis://{host}", "jobs"]
+            hive.spawn(worker_class, command, {**os.environ, "PYTHONPATH": str(HERE / "programs" / "jobs")})
         params = {"host": host, "port": port, "done_file": str(done_file)}
         programs = [
             stack.enter_context(Program("BullMQ", config.command("jobs/bullmq.mjs"), params)),
@@ -34,14 +34,6 @@ def run(checks, config):
         for program in programs:
             (session,) = program.request("stop")["sessions"]
             check_jobs(checks, program.name, session)
-
-
-def start_rq_worker(config, worker_class, port):
-    url = f"redis://127.0.0.1:{port}"
-    command = [sys.executable, "-m", "rq.cli", "worker", "-w", worker_class, "--url", url, "jobs"]
-    env = {**os.environ, "PYTHONPATH": str(HERE / "programs" / "jobs")}
-    with (config.work_dir / f"{worker_class}.log").open("w") as log:
-        return subprocess.Popen(guarded(command), env=env, stdout=log, stderr=log)
 
 
 def check_jobs(checks, name, session):

@@ -1,8 +1,8 @@
 """Starts `programs/load` for every client library, and waits until its sessions make progress."""
 
-from checks import try_wait
 from config import CLIENTS
 from process import Program
+from testbed import try_wait
 
 
 def start_loads(stack, config, addresses, sessions, retries):

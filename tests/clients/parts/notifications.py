@@ -1,18 +1,16 @@
 """Clients that enable maintenance notifications get them in a slow switchover, and lose nothing."""
 
 import logging
+import signal
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-import redis
-from redis.backoff import NoBackoff
 from redis.maint_notifications import MaintNotificationsConfig
-from redis.retry import Retry
 
-from checks import TIMEOUT, try_wait
-from hive import Hive
 from process import Program
+from testbed import connect, try_wait
+from testbed.pods import PATIENT, Hive
 
 
 class NotificationCounter(logging.Handler):
@@ -34,16 +32,16 @@ def run(checks, config):
     logger = logging.getLogger("redis.maint_notifications")
     logger.setLevel(logging.DEBUG)
     logger.addHandler(counter)
-    with Hive(config) as hive:
+    with Hive(*PATIENT) as hive:
         # `slow_switchover` freezes the last sidecar.
-        proxies = hive.proxies[:-1]
+        proxies = hive.addresses()[:-1]
         command = config.command("notifications/node_redis.mjs")
         with Program("node-redis", command, {"addresses": proxies}) as node_redis, ThreadPoolExecutor() as threads:
             node_redis.next_answer()
             writers = [threads.submit(increment_until, address, stop) for address in proxies]
 
             def switchover_notifies_both():
-                hive.slow_switchover()
+                slow_switchover(hive)
                 all_counts = (counter.counts, node_redis.request("report")["notifications"])
                 return all(counts.get("FAILED_OVER") for counts in all_counts)
 
@@ -64,17 +62,25 @@ def run(checks, config):
         checks.that(f"{name}: every request is executed once", not errors, errors)
 
 
+def slow_switchover(hive):
+    """Requests a switchover between the first two pods while the last sidecar is frozen.
+
+    The leader waits 150 ms for the frozen sidecar, and clients of the other pods are held for that long.
+    """
+    frozen = hive.pods[-1]
+    while (master := hive.wait_until_stable()) is frozen:
+        hive.switchover()
+    successor = next(pod for pod in hive.pods if pod not in (master, frozen))
+    frozen.sidecar.send_signal(signal.SIGSTOP)
+    hive.succeeds("switchover", "--to", successor.ip, pod=master)
+    frozen.sidecar.send_signal(signal.SIGCONT)
+    hive.wait_until_stable()
+
+
 def increment_until(address, stop):
     """Raises if the server refuses notifications, or if a request is lost or executed twice."""
     host, port = address
-    client = redis.Redis(
-        host=host,
-        port=port,
-        protocol=3,
-        socket_timeout=TIMEOUT,
-        retry=Retry(NoBackoff(), 0),
-        maint_notifications_config=MaintNotificationsConfig(enabled=True),
-    )
+    client = connect(host, port, protocol=3, maint_notifications_config=MaintNotificationsConfig(enabled=True))
     expected = 0
     while not stop.is_set():
         expected += 1

@@ -1,40 +1,24 @@
-"""With the settings of the manual, the libraries recover in time from every event. `outages/` measures that."""
+"""With the settings of the manual, every library recovers from a dead machine. `benches/run clients` has the times.
+
+That is the fault for which the settings exist, and the three ways to connect use all tested blocks of docs/connect.
+"""
 
 import os
-import shutil
 
 from outages.measure import measure
-from outages.observer import EVENTS, PLANNED_EVENTS
-from outages.table import write_tables
-from outages.variants import LANGUAGES, SETTINGS, WAYS, Variant, build, version
+from outages.variants import LANGUAGES, Variant, select
 
-
-def selected(choices):
-    """The choices that HIVE_CLIENTS_ONLY names, or all if it names none of them."""
-    words = set(os.environ.get("HIVE_CLIENTS_ONLY", "").replace(",", " ").split())
-    if unknown := words - {*LANGUAGES, *WAYS, *SETTINGS, *EVENTS}:
-        raise ValueError(f"HIVE_CLIENTS_ONLY: {', '.join(unknown)} is unknown: see the top of tests/clients/run")
-    return [choice for choice in choices if choice in words] or list(choices)
+WAYS = ("hive", "sentinel", "cluster")
 
 
 def run(checks, config):
-    if not shutil.which("micromamba"):
-        print("==== SKIPPED: outages: client-side caches need a new Redis, which needs micromamba", flush=True)
-        return
-    print("#", ", ".join(f"{library} {version(library)}" for library in selected(LANGUAGES)), flush=True)
-    # The applications of all ways at once would need more than two cores.
-    for way in selected(WAYS):
-        with checks.no_exception(f"{way}: all events have run"):
-            run_way(checks, config, way)
-
-
-def run_way(checks, config, way):
-    variants = [Variant(library, way, settings) for library in selected(LANGUAGES) for settings in selected(SETTINGS)]
-    build(variants)
-    results = measure(variants, selected(EVENTS), config.work_dir)
-    for result in results:
-        if result.variant.settings == "manual" or result.event in PLANNED_EVENTS:
-            broken = result.broken_promises()
-            checks.that(f"{result.variant}, {result.event}", not broken, f"{', '.join(broken)}: {result.outcome}")
-    if os.environ.get("HIVE_WRITE_TABLE"):
-        write_tables(results)
+    libraries, ways = select(os.environ.get("HIVE_CLIENTS_ONLY", ""), LANGUAGES, WAYS)
+    for way in ways:
+        with checks.no_exception(f"{way}: the applications start, and the servers recover"):
+            for result in measure([Variant(it, way, "manual") for it in libraries], ["dead-machine"], is_timed=False):
+                variant, outcome = result.variant, result.outcome
+                stuck = [role for role, gap in outcome.gaps.items() if gap.is_open]
+                checks.that(f"{variant}: all writers and readers recover", not stuck, stuck)
+                # The hive is durable, but a cluster may lose the last writes of its dead master.
+                lost = outcome.lost_afterwards if variant.is_cluster else outcome.lost
+                checks.that(f"{variant}: acknowledged writes are stored", lost == 0, f"{lost} are lost")

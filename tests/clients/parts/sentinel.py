@@ -3,13 +3,13 @@
 import subprocess
 from contextlib import ExitStack
 
-from checks import TIMEOUT, try_wait
 from config import Client
-from hive import NODES, Hive
 from parts.load import stalled_programs
 from process import Program
+from testbed import TIMEOUT, try_wait
+from testbed.pods import PATIENT, Hive
 
-PORT = 26379
+PORT = Hive.SENTINEL_PORT
 MASTER_NAME = "mymaster"
 CLIENTS = [
     Client("redis-py", "redis-py", 3),
@@ -23,15 +23,15 @@ CLIENTS = [
 
 def run(checks, config):
     for announce in ("master", "proxy"):
-        with Hive(config, f"--sentinel-port={PORT}", f"--sentinel-announce={announce}") as hive, ExitStack() as stack:
+        with Hive(*PATIENT, f"--sentinel-port={PORT}", f"--sentinel-announce={announce}") as hive, ExitStack() as stack:
             programs = [stack.enter_context(start_program(config, hive, client)) for client in CLIENTS]
             for program in programs:
                 program.next_answer()
-            check_announced_master(checks, config, hive, announce, NODES)
+            check_announced_master(checks, config, hive, announce)
             hive.switchover()
             check_progress(checks, programs, f"--sentinel-announce {announce}: continues after a switchover")
-            others = hive.kill(hive.wait_until_stable())
-            check_announced_master(checks, config, hive, announce, others)
+            hive.remove_master()
+            check_announced_master(checks, config, hive, announce)
             check_progress(checks, programs, f"--sentinel-announce {announce}: continues after a failover")
             for program in programs:
                 has_read = try_wait(lambda: program.request("progress")["reads"] > 0)
@@ -43,7 +43,7 @@ def start_program(config, hive, client):
     params = {
         "client": client.library,
         "protocol": client.protocol,
-        "sentinels": [[hive.ip(node), PORT] for node in NODES],
+        "sentinels": [[pod.ip, PORT] for pod in hive.pods],
         "name": MASTER_NAME,
         "key": f"sentinel:{client.name}",
     }
@@ -56,14 +56,14 @@ def check_progress(checks, programs, description):
         checks.that(f"{program.name}, {description}", program.name not in stalled, "no progress")
 
 
-def check_announced_master(checks, config, hive, announce, nodes):
-    """Each of the running `nodes` must name the master to redis-cli."""
-    master = hive.wait_until_stable(nodes)
-    expected = [hive.ip(master), "6379" if announce == "master" else str(hive.proxies[master - 1][1])]
-    for node in nodes:
-        matches = try_wait(lambda: announced_master(config, hive.ip(node)) == expected)
-        description = f"redis-cli, --sentinel-announce {announce}: {hive.ip(node)} names the master"
-        checks.that(description, matches, f"{announced_master(config, hive.ip(node))}, not {expected}")
+def check_announced_master(checks, config, hive, announce):
+    """Each working pod must name the master to redis-cli."""
+    master = hive.wait_until_stable()
+    expected = [master.ip, "6379" if announce == "master" else str(Hive.WRITE_PORT)]
+    for pod in hive.working_pods():
+        matches = try_wait(lambda: announced_master(config, pod.ip) == expected)
+        description = f"redis-cli, --sentinel-announce {announce}: {pod.ip} names the master"
+        checks.that(description, matches, f"{announced_master(config, pod.ip)}, not {expected}")
 
 
 def announced_master(config, host):

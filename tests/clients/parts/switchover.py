@@ -1,11 +1,13 @@
 """With their retries turned off, the libraries notice nothing of a switchover."""
 
+import json
+import re
 from contextlib import ExitStack
 
 import redis
 
-from hive import Hive
 from parts.load import duplicate_numbers, lost_numbers, start_loads, total, wait_for_progress
+from testbed.pods import PATIENT, Hive
 
 # The kind of each session, and its pause between two requests in seconds. The sessions connect to
 # the three nodes in turn. The first one nearly always waits for a reply when the master changes,
@@ -29,11 +31,11 @@ def run_with_shared_pool(checks, config):
     run(checks, config, pool_mode="shared")
 
 
-def run(checks, config, pool_mode=None):
-    with Hive(config, pool_mode=pool_mode) as hive, ExitStack() as stack:
-        loads = start_loads(stack, config, hive.proxies, SESSIONS, retries=False)
+def run(checks, config, pool_mode=""):
+    with Hive(*PATIENT, pool_mode=pool_mode) as hive, ExitStack() as stack:
+        loads = start_loads(stack, config, hive.addresses(), SESSIONS, retries=False)
         cli_loads = [load for load in loads if load.name.startswith("redis-cli")]
-        ports = {port for _, port in hive.proxies}
+        ports = {Hive.WRITE_PORT}
         connections = {load: load.connections(ports) for load in loads}
         closed = dict.fromkeys(loads, 0)
         for _ in range(config.switchovers):
@@ -50,14 +52,15 @@ def run(checks, config, pool_mode=None):
                 closed[load] += len(connections[load] - now)
                 connections[load] = now
         if hive.pool_mode == "shared":
-            shared_ports = hive.shared_client_ports()
+            clients = [client for pod in hive.pods for client in json.loads(pod.get("/clients"))["clients"]]
+            shared_ports = {int(it["addr"].rpartition(":")[2]) for it in clients if it["connection"] == "shared"}
             # redis-cli begins with `COMMAND DOCS`, which gives it a connection of its own.
             for load in (load for load in loads if load not in cli_loads):
                 count = sum(port in shared_ports for port, _ in connections[load])
                 description = f"{load.name}: ordinary requests share connections"
                 checks.that(description, count >= SHAREABLE_SESSIONS, f"only {count} do")
         reports = [load.request("stop") for load in loads]
-        reasons = hive.cut_session_metrics()
+        reasons = [re.findall(r"_sessions_cut\S* [1-9]\d*", pod.get("/metrics")) for pod in hive.pods]
         for load, report in zip(loads, reports):
             errors = total(report, "errors")
             messages = {message for session in report["sessions"] for message in session["messages"]}

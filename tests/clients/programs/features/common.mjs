@@ -1,7 +1,7 @@
 // What the feature tests of the JavaScript libraries share.
 
 import assert from "node:assert/strict";
-import { randomBytes } from "node:crypto";
+import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
 export const params = JSON.parse(process.argv[2]);
@@ -13,7 +13,7 @@ export const LUA = "return {redis.call('INCRBY', KEYS[1], 2), ARGV[1]}";
 
 export const key = (name) => `${params.prefix}:${name}`;
 export const equal = assert.deepStrictEqual;
-export const largeValue = () => randomBytes(LARGE_VALUE_BYTES);
+export const largeValue = () => createHash("shake128", { outputLength: LARGE_VALUE_BYTES }).update(key("")).digest();
 
 // Calls `write` as soon as the server has a blocked client, and returns the result of `blocked`.
 // `other` is a connection that is not blocked.

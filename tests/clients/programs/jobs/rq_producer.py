@@ -15,8 +15,8 @@ DRAIN_TIMEOUT = 30
 
 
 class Session:
-    def __init__(self, port, done_file):
-        self.queue = rq.Queue("jobs", connection=redis.Redis(port=port))
+    def __init__(self, host, port, done_file):
+        self.queue = rq.Queue("jobs", connection=redis.Redis(host, port))
         self.done_file = done_file
         self.stopping = threading.Event()
         self.last_produced = 0
@@ -50,7 +50,7 @@ class Session:
 
 def main():
     params = json.loads(sys.argv[1])
-    session = Session(params["port"], params["done_file"])
+    session = Session(params["host"], params["port"], params["done_file"])
     producer = threading.Thread(target=session.produce)
     producer.start()
     while len(session.consumed()) < 3:
