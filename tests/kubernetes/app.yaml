@@ -13,20 +13,25 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: app
-          # The image only has links into /host, so Python and app.py come from this machine.
-          image: localhost/app:1
-          command: [$(PYTHON), $(SCRIPT), redis-hive-write.shop]
+          image: IMAGE
+          # The load is low, because the whole cluster may share one machine.
+          command: [python3, /app/app.py, /app, "2", "0.04"]
+          stdin: true
           env:
-            - name: NODE
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - {name: PYTHONPATH, value: /app/packages.zip}
             - name: REDIS_PASSWORD
               valueFrom: {secretKeyRef: {name: redis-hive, key: redis-password}}
-          envFrom:
-            - configMapRef: {name: app}
           readinessProbe:
             tcpSocket: {port: 8080}
+            periodSeconds: 2
+          securityContext:
+            runAsUser: 1001
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
           volumeMounts:
-            - {name: host, mountPath: /host, readOnly: true}
+            - {name: app, mountPath: /app}
       volumes:
-        - name: host
-          hostPath: {path: /}
+        - name: app
+          configMap: {name: app}

@@ -1,25 +1,21 @@
 """Runs Spring Boot and go-redis with the manual's settings through a rollout and the death of a machine.
 
-`tests/kubernetes/run applications sharding-applications` starts this program inside Kubernetes. The applications and
-their limits are those of tests/clients/outages. The argument is one of the `SCENARIOS`.
+The applications and their limits are those of tests/clients/outages.
 """
 
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import scenario
 import sharding
-from scenario import CHART, DURABLE, PASSWORD, TIMEOUT, kubectl, list_pods, run
-from sharding_names import IN_POD, repeating, roll_out
-
-sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
 from outages.feeder import Feeder
 from outages.observer import Observer, Result
 from outages.variants import Variant, build
+from scenario import CHART, DURABLE, PASSWORD, TIMEOUT, kubectl, list_pods, run
+from sharding_names import IN_POD, repeating, roll_out, start_client_pod
 
 LIBRARIES = ("spring-boot", "go-redis")
 POD_NAME = "statefulset.kubernetes.io/pod-name"
@@ -35,10 +31,7 @@ def applications(variants: list[Variant], port: int, dying_node: str = "") -> It
         addresses[:] = [(pod["status"]["podIP"], port) for pod in pods if "podIP" in pod["status"]]
 
     build(variants)
-    pod = Path(__file__).with_name("sharding-client.yaml").read_text().replace("sharding-names", sys.argv[1])
-    pod += f"  nodeName: {'node2' if dying_node == 'node1' else 'node1'}\n"
-    kubectl("apply", "--namespace=default", "--filename=-", stdin=pod)
-    kubectl("wait", "--namespace=default", "--for=condition=Ready", "pod/client", f"--timeout={TIMEOUT}s")
+    start_client_pod("node2" if dying_node == "node1" else "node1")
     run(*IN_POD, "sh", "-c", "ln -s /host/etc/alternatives /host/etc/java* /etc", stdin="")
     # The pod cannot write to /tmp, which belongs to this machine.
     environment = ["env", f"REDIS_PASSWORD={PASSWORD}", "JAVA_TOOL_OPTIONS=-Djava.io.tmpdir=/etc"]
@@ -82,6 +75,7 @@ def with_hive() -> None:
 
     values = [DURABLE, "--set=sentinel.enabled=true"]
     variants = [Variant(library, way, "manual") for library in LIBRARIES for way in ("hive", "sentinel")]
+    scenario.create_secret()
     run("helm", "install", "redis-hive", CHART, *values, "--wait", f"--timeout={TIMEOUT}s")
     scenario.wait_until_stable()
     survive_dead_machine(variants, 6380, "redis-hive-write", *scenario.master())
@@ -105,9 +99,3 @@ def with_cluster() -> None:
     master = next(node for node in sharding.healthy_status()["shards"][0]["nodes"] if node["state"] == "master")
     survive_dead_machine(manual, 6379, sharding.NAME, master["name"], master["machine"])
     sharding.uninstall()
-
-
-SCENARIOS: dict[str, Callable[[], None]] = {"applications": with_hive, "sharding-applications": with_cluster}
-
-if __name__ == "__main__":
-    sharding.main(SCENARIOS)

@@ -1,16 +1,7 @@
-"""Installs the charts with `mode` and `auth.generate`, and checks what Helm does to the Secret and the volumes.
-
-`tests/kubernetes/run installation` starts this program inside the cluster. It prints a line for each step.
-The argument is one of the `SCENARIOS`.
-"""
+"""Installs the charts with `mode` and `auth.generate`, and checks what Helm does to the Secret and the volumes."""
 
 import json
-import subprocess
-import sys
-import time
 from base64 import b64decode
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from scenario import (
@@ -20,13 +11,20 @@ from scenario import (
     ROOT,
     TIMEOUT,
     claims_in_use,
+    create_namespace,
+    delete_namespace,
     documented,
+    expect,
     kubectl,
     list_pods,
+    master,
+    output_of,
     refusal_of,
     run,
     run_block,
     run_documented,
+    status,
+    timed,
     wait_until,
     wait_until_stable,
     workload,
@@ -35,25 +33,12 @@ from scenario import (
 NAME = "redis-hive"
 CLUSTER_CHART = f"{CHART}-cluster"
 WAIT = ["--wait", f"--timeout={TIMEOUT}s"]
-# Marks the namespaces that are deleted at the end.
-LABEL = f"scenario={sys.argv[1]}"
+FOREIGN_CLAIMS = "app.kubernetes.io/instance=other"
 
 
-@contextmanager
-def step(name: str, namespace: str | None = None) -> Iterator[None]:
-    """Prints how long a step takes. With a namespace, this step and the following ones run in that new namespace."""
-    started = time.monotonic()
-    if namespace:
-        kubectl("create", "namespace", namespace)
-        kubectl("label", "namespace", namespace, LABEL, "pod-security.kubernetes.io/enforce=restricted")
-        kubectl("config", "set-context", "--current", f"--namespace={namespace}")
-    yield
-    print(f"{name:42} {time.monotonic() - started:5.0f} s", flush=True)
-
-
-def expect(condition: object, description: str) -> None:
-    if not condition:
-        sys.exit(f"FAILED: {description}")
+def renew_namespace() -> None:
+    delete_namespace()
+    create_namespace()
 
 
 def expect_refusal(reason: str, *command: str) -> str:
@@ -64,12 +49,7 @@ def expect_refusal(reason: str, *command: str) -> str:
 
 
 def follow_advice(refusal: str) -> None:
-    kubectl(*refusal.rpartition(": kubectl ")[2].split())
-
-
-def output_of(*command: str) -> str:
-    """The output of a command that may fail."""
-    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout
+    kubectl(*refusal.rpartition("kubectl ")[2].split())
 
 
 def secret() -> dict:
@@ -118,7 +98,7 @@ def secret_outlives_release(helm: str, chart: str) -> None:
     kubectl("delete", "secret", NAME)
 
     run(helm, "install", *release, "--set=auth.redisPassword=given,auth.hiveSecret=0123456789abcdef")
-    follow_advice(expect_refusal("Helm would delete it", helm, "upgrade", *release, generate))
+    follow_advice(expect_refusal("helm.sh/resource-policy=keep", helm, "upgrade", *release, generate))
     given = secret()
     run(helm, "upgrade", *release, generate)
     run(helm, "uninstall", NAME)
@@ -140,35 +120,44 @@ def roll_back_after_rotation(chart: str) -> dict:
     return rotated
 
 
+def install_as_in_readme() -> str:
+    return "".join(map(run_block, documented("README.md", "Install it on Kubernetes", "sh cluster")))
+
+
+def readme() -> None:
+    """The README's commands install a persistent hive, at the address and with the password that it names."""
+    output = install_as_in_readme()
+    wait_until_stable()
+    expect(master()[0] in output, f"`status` does not name the master: {output}")
+    expect(len(claims_in_use()) == 3, "not every pod has a volume")
+    wait_for_reply("appendfsync\nalways", "CONFIG GET appendfsync")
+    wait_for_reply("OK", "SET order first")
+
+
 def hive() -> None:
-    install = next(block for block in documented("README.md", "Install it on Kubernetes") if "helm install" in block)
-    with step("the command of the README", "readme"):
-        run_block(install)
-        expect(len(claims_in_use()) == 3, "not every pod has a volume")
-        wait_for_reply("appendfsync\nalways", "CONFIG GET appendfsync")
-        wait_for_reply("OK", "SET order first")
-    with step("the Secret is deleted and made again"):
+    readme()
+    with timed("the Secret is deleted and made again"):
         run_documented(INSTALL_PAGE, "Read the generated Secret")
         password = secret()["data"]["application-password"]
         create, read_from_pod = documented("docs/reference/installation.md", "The Secret was deleted")
         for recovery in (create, f"rm redis-password hive-secret\n{read_from_pod}{create}"):
             kubectl("delete", "secret", NAME)
-            expect_refusal("still runs with its password", "helm", "upgrade", NAME, CHART, "--reuse-values")
+            expect_refusal("#the-secret-was-deleted", "helm", "upgrade", NAME, CHART, "--reuse-values")
             run_block(recovery)
             expect(secret()["data"]["application-password"] == password, "the Secret has another password")
-    with step("old volumes with a new Secret"):
+    with timed("old volumes with a new Secret"):
         uninstall()
         kubectl("delete", "secret", NAME)
-        run_block(install)
+        install_as_in_readme()
         wait_for_reply("first", "GET order")
-    with step("a rollback after a rotation"):
+    with timed("a rollback after a rotation"):
         rotated = roll_back_after_rotation(CHART)
         wait_for_reply("first", "GET order")
-    with step("old volumes with the old Secret"):
+    with timed("old volumes with the old Secret"):
         uninstall()
-        expect_refusal(f"belong to the release {NAME},", "helm", "install", "other", CHART,
+        expect_refusal(FOREIGN_CLAIMS, "helm", "install", "other", CHART,
                        f"--set=mode=persistent,fullnameOverride={NAME}")
-        run_block(install)
+        install_as_in_readme()
         expect(secret() == rotated, "the new installation has changed the Secret")
         wait_for_reply("first", "GET order")
         run("helm", "uninstall", NAME)
@@ -176,16 +165,18 @@ def hive() -> None:
 
 def cluster() -> None:
     values = f"--set=fullnameOverride={NAME},auth.generate=true,persistence.enabled=true,shards=1"
-    with step("cluster: a rollback after a rotation", "cluster"):
+    # The Kubernetes cluster may have only one node.
+    values += ",antiAffinity=preferred"
+    with timed("cluster: a rollback after a rotation"):
         run("helm", "install", NAME, CLUSTER_CHART, values, *WAIT)
         wait_for_reply("OK", "SET order first", NAME)
         roll_back_after_rotation(CLUSTER_CHART)
         wait_for_reply("first", "GET order", NAME)
-    with step("cluster: old volumes in another release"):
+    with timed("cluster: old volumes in another release"):
         uninstall()
         kubectl("delete", "secret", NAME)
         install = ["helm", "install", "other", CLUSTER_CHART, values, *WAIT]
-        follow_advice(expect_refusal(f"belong to the release {NAME},", *install))
+        follow_advice(expect_refusal(FOREIGN_CLAIMS, *install))
         run(*install)
         wait_for_reply("first", "GET order", NAME)
         run("helm", "uninstall", "other")
@@ -193,10 +184,15 @@ def cluster() -> None:
 
 def installation() -> None:
     for helm in ("helm-3", "helm-4"):
+        if not (ROOT / "target/tools" / helm).exists():
+            print(f"==== SKIPPED: installation with {helm}: tests/tools cannot install it here", flush=True)
+            continue
         for chart in (CHART, CLUSTER_CHART):
-            with step(f"{helm}: the Secret of {Path(chart).name}", f"{helm}-{Path(chart).name}"):
+            with timed(f"{helm}: the Secret of {Path(chart).name}"):
                 secret_outlives_release(str(ROOT / "target/tools" / helm), chart)
+            renew_namespace()
     hive()
+    renew_namespace()
     cluster()
 
 
@@ -204,9 +200,8 @@ def expect_mode(confirming: int, volumes: int) -> None:
     """Asks the sidecars, because a changed ConfigMap alone does not reach them."""
     wait_until_stable()
     pods = kubectl("get", "pods", DATA_PODS, "--output=name").split()
-    status = ["--container=hive", "--", "redis-hive", "status", "--all"]
-    texts = [output_of("kubectl", "exec", pod, *status) for pod in pods]
-    expect(sum("needed: 1" in text for text in texts) == confirming, f"the pods have another mode: {texts}")
+    needed = [(status(pod).get("sync") or {}).get("needed") for pod in pods]
+    expect(needed.count(1) == confirming, f"the pods need other numbers of confirmations: {needed}")
     expect(len(claims_in_use()) == volumes, f"the pods have the volumes {claims_in_use()}")
     wait_for_reply("first", "GET order")
 
@@ -215,38 +210,30 @@ def modes() -> None:
     """Takes one hive through all modes, in a namespace that refuses containers without a CPU limit."""
     upgrade = ["helm", "upgrade", NAME, CHART, "--reuse-values"]
     change_volumes = [str(ROOT / "deploy/kubernetes/change-volumes"), NAME, *upgrade]
-    with step("available, with a quota", "modes"):
+    with timed("available, with a quota"):
         kubectl("create", "quota", "cpu", "--hard=limits.cpu=20")
         Path("limits.yaml").write_text(documented("docs/start/production.md", "Resource quotas", "yaml")[0])
         run("helm", "install", NAME, CHART, "--values=limits.yaml", "--set=mode=available,auth.generate=true", *WAIT)
         run("helm", "test", NAME)
         wait_for_reply("OK", "SET order first")
-    with step("to durable"):
-        expect_refusal("Helm would stop all its pods", *upgrade, "--set=mode=durable")
+    with timed("to durable"):
+        expect_refusal("#from-a-deployment-to-a-statefulset", *upgrade, "--set=mode=durable")
         run_documented(INSTALL_PAGE, "Keep your values")
         manifests = run("helm", "template", NAME, CHART, "--values=my-values.yaml",
                         "--set=mode=durable,kind=StatefulSet,auth.generate=false")
         run(str(ROOT / "deploy/kubernetes/to-statefulset"), NAME, stdin=manifests)
         run(*upgrade, "--set=mode=durable", *WAIT)
         expect_mode(confirming=3, volumes=0)
-    with step("to persistent"):
+    with timed("to persistent"):
         expect_refusal("change-volumes", *upgrade, "--set=mode=persistent")
         run(*change_volumes, "--set=mode=persistent")
         expect_mode(confirming=3, volumes=3)
-    with step("back to durable"):
+    with timed("back to durable"):
         run(*change_volumes, "--set=mode=durable")
         expect_mode(confirming=3, volumes=0)
-    with step("back to available"):
+    with timed("back to available"):
         for quorum in (2, 1):
             run(*upgrade, f"--set=mode=available,quorum={quorum}", *WAIT)
             expect_mode(confirming=0, volumes=0)
         expect(workload().startswith("statefulset"), "the kind has changed")
     run_documented(INSTALL_PAGE, "Uninstall")
-
-
-SCENARIOS = {"installation": installation, "installation-modes": modes}
-
-if __name__ == "__main__":
-    SCENARIOS[sys.argv[1]]()
-    kubectl("config", "set-context", "--current", "--namespace=default")
-    kubectl("delete", "namespaces", f"--selector={LABEL}")

@@ -1,7 +1,4 @@
-"""Backs up to SeaweedFS, and restores into new releases, with the blocks of the manual.
-
-`tests/kubernetes/run object-storage sharding-object-storage` starts this program inside Kubernetes.
-"""
+"""Backs up to SeaweedFS, and restores into new releases, with the blocks of the manual."""
 
 import json
 import os
@@ -10,10 +7,13 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import mkdtemp
 
 from scenario import (
+    NAMESPACE,
     RESTORE_PAGE,
     ROOT,
     TIMEOUT,
@@ -23,8 +23,10 @@ from scenario import (
     list_pods,
     run,
     run_block,
+    use_redis_with_tls,
     wait_until,
 )
+from sharding_names import create_certificate
 
 BACKUP = ("docs/operate/backup.md", "To object storage")
 RESTORE = (RESTORE_PAGE, "From object storage")
@@ -47,14 +49,6 @@ def block(section: tuple[str, str], text: str, language: str = "sh") -> str:
 def set_credentials(secret_key: str) -> None:
     kubectl("delete", "secret", "backup-storage", "--ignore-not-found")
     run_block(block(BACKUP, "create secret"), YOUR_ACCESS_KEY="writer", YOUR_SECRET_KEY=secret_key)
-
-
-def create_certificate() -> None:
-    new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
-    run(*new, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca.crt")
-    run(*new, "-subj", "/CN=redis", "-keyout", "tls.key", "-out", "tls.crt", "-CA", "ca.crt", "-CAkey", "ca.key",
-        "-addext", "subjectAltName=DNS:redis", "-addext", "basicConstraints=CA:FALSE")
-    kubectl("create", "secret", "generic", "tls", "--from-file=ca.crt,tls.crt,tls.key")
 
 
 def send(release: str, commands: list[str]) -> list[str]:
@@ -104,17 +98,17 @@ def back_up(chart: str) -> str:
     kubectl("create", "job", "refused", f"--from=cronjob/{chart}-upload")
     kubectl("wait", "--for=condition=Failed", "job/refused", "--timeout=180s")
     error = run_block(block((BACKUP[0], "When uploads fail"), "kubectl logs"), JOB="refused")
-    if "refuses the credentials" not in error:
+    if not re.search("SignatureDoesNotMatch.*backup-storage", error, re.DOTALL):
         sys.exit(f"FAILED: the job with wrong credentials says: {error}")
     print(f"{'wrong credentials fail the job':34} {time.monotonic() - started:5.0f} s", flush=True)
     run("helm", "uninstall", chart, "--wait")
-    return re.findall(r"Stored and verified (\S+)", log)[0]
+    return re.findall(rf"{NAMESPACE}/{chart}/backup-\w+", log)[0]
 
 
 def restore(chart: str, values: str, pod_count: int) -> None:
     started = time.monotonic()
     set_credentials("writer-secret")
-    Path("restored-values.yaml").write_text(values)
+    Path("restored-values.yaml").write_text(values.replace("shop/", f"{NAMESPACE}/"))
     run_block(block(RESTORE, f"helm install restored deploy/helm/{chart} "))
     print(run_block(block(RESTORE, "kubectl logs")), end="")
     expect_restored("saved", pod_count)
@@ -134,32 +128,27 @@ def restore(chart: str, values: str, pod_count: int) -> None:
     print(f"{'restore, and restart pods':34} {time.monotonic() - started:5.0f} s", flush=True)
 
 
+@contextmanager
+def with_bucket() -> Iterator[None]:
+    create_secret()
+    create_certificate("tls", "redis")
+    # The restored release has no TLS, but an older server could not read the backup.
+    use_redis_with_tls()
+    server = int(run(str(ROOT / "tests/object_storage/server"), ADDRESS, mkdtemp(dir="/run")))
+    try:
+        yield
+    finally:
+        os.kill(server, signal.SIGKILL)
+
+
+@with_bucket()
 def hive() -> None:
     back_up("redis-hive")
     for mode in ("available", "durable", "persistent"):
         restore("redis-hive", block(RESTORE, "mode: persistent", "yaml").replace("persistent", mode), 3)
 
 
+@with_bucket()
 def cluster() -> None:
     path = back_up("redis-hive-cluster")
     restore("redis-hive-cluster", re.sub(r"shop/\S+", path, block(RESTORE, "shards:", "yaml")), 6)
-
-
-def main() -> None:
-    play = {"object-storage": hive, "sharding-object-storage": cluster}[sys.argv[1]]
-    kubectl("create", "namespace", "shop")
-    kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
-    kubectl("config", "set-context", "--current", "--namespace=shop")
-    create_secret("shop")
-    create_certificate()
-    server = int(run(str(ROOT / "tests/object_storage/server"), ADDRESS, mkdtemp(dir="/run")))
-    try:
-        play()
-    finally:
-        os.kill(server, signal.SIGKILL)
-    kubectl("delete", "namespace", "shop")
-    kubectl("config", "set-context", "--current", "--namespace=default")
-
-
-if __name__ == "__main__":
-    main()

@@ -12,11 +12,17 @@ kind: Pod
 metadata:
   name: old-redis
 spec:
-  securityContext: {runAsUser: 1001, runAsGroup: 1001, fsGroup: 1001}
+  securityContext: {runAsGroup: 1001, fsGroup: 1001}
   containers:
     - name: redis
-      image: REDIS_IMAGE
+      image: IMAGE
       command: [redis-server, --dir, /data, --appendonly, "yes"]
+      securityContext:
+        runAsUser: 1001
+        runAsNonRoot: true
+        allowPrivilegeEscalation: false
+        capabilities: {drop: [ALL]}
+        seccompProfile: {type: RuntimeDefault}
       readinessProbe:
         tcpSocket: {port: 6379}
         periodSeconds: 1

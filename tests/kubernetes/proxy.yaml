@@ -14,7 +14,13 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: proxy
-          image: redis-hive:0.5.0
-          args: [proxy, --service=redis-hive-peers.shop, --listen=0.0.0.0:6379]
+          image: IMAGE
+          args: [proxy, --service=redis-hive-peers.NAMESPACE, --listen=0.0.0.0:6379]
+          securityContext:
+            runAsUser: 1001
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
           readinessProbe:
             tcpSocket: {port: 6379}

@@ -1,8 +1,6 @@
 """Changes a hive in a Kubernetes cluster step by step, while an application on every node writes.
 
-`tests/kubernetes/run` starts this program inside the cluster. It prints a line for each step.
-The arguments select some of the `SCENARIOS`.
-"Node" means a node of Kubernetes here.
+The other files of scenarios use its helpers too. "Node" means a node of Kubernetes here.
 """
 
 import json
@@ -13,21 +11,23 @@ import signal
 import subprocess
 import sys
 import time
-import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
-from tempfile import TemporaryDirectory, mkdtemp
+from tempfile import TemporaryDirectory
+from zipfile import ZIP_DEFLATED, ZipFile
 
-from redis import Redis
-from redis.backoff import NoBackoff
-from redis.exceptions import RedisError
-from redis.retry import Retry
+import redis
 
-ROOT = Path(__file__).resolve().parents[2]
-CHART = str(ROOT / "deploy/helm/redis-hive")
+import testbed
+from testbed import ROOT, connect
+
+HERE = Path(__file__).parent
+NAMESPACE = f"hive-test-{secrets.token_hex(3)}"
+# Each scenario runs in a folder with its own copy of deploy/.
+CHART = "deploy/helm/redis-hive"
 DURABLE = f"--values={CHART}/examples/durable.yaml"
 PERSISTENT = f"--values={CHART}/examples/persistent.yaml"
 VOLUMES_PAGE = "docs/operate/volumes.md"
@@ -44,6 +44,10 @@ MAX_GAP = 5
 MAX_RESUME = 5
 # How long a hive without a running copy waits for its last volume, in seconds.
 VOLUME_WAIT = 30
+# The application has the connect timeout that docs/connect/clients.md advises.
+APP_SETTINGS = """import os, testbed
+client = testbed.connect("redis-hive-write", 6379, 1, socket_connect_timeout=0.5, password=os.environ["REDIS_PASSWORD"])
+"""
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -62,12 +66,61 @@ def refusal_of(*command: str) -> str:
     return result.stderr
 
 
+def output_of(*command: str) -> str:
+    """The output of a command that may fail."""
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout
+
+
+def expect(condition: object, description: str) -> None:
+    if not condition:
+        sys.exit(f"FAILED: {description}")
+
+
+@contextmanager
+def timed(name: str) -> Iterator[None]:
+    started = time.monotonic()
+    yield
+    print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
+
+
 def list_pods(*arguments: str) -> list[dict]:
     return json.loads(kubectl("get", "pods", *arguments, "--output=json"))["items"]
 
 
 def kubectl(*arguments: str, stdin: str | None = None) -> str:
     return run("kubectl", *arguments, stdin=stdin)
+
+
+def create_namespace() -> None:
+    kubectl("create", "namespace", NAMESPACE)
+    kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
+
+
+def delete_namespace() -> None:
+    kubectl("delete", "namespace", NAMESPACE, "--wait=false")
+    # Otherwise the pod with the last copy of the data would stay for a minute or more.
+    kubectl("delete", "pods", "--all", "--now", "--wait=false")
+    kubectl("delete", "namespace", NAMESPACE, "--ignore-not-found")
+
+
+def apply(file: str, **placeholders: str) -> None:
+    text = (HERE / file).read_text()
+    for placeholder, value in (placeholders | {"NAMESPACE": NAMESPACE}).items():
+        text = text.replace(placeholder, value)
+    kubectl("apply", "--filename=-", stdin=text)
+
+
+def replace_default_image(old_repository: str, repository: str, tag: str) -> None:
+    """Changes the scenario's copy of the charts, so that the manual's commands run as they are written."""
+    for values in Path("deploy/helm").glob("*/values.yaml"):
+        pattern = rf"repository: {old_repository}(\n(?: *#.*\n)* *tag:).*"
+        values.write_text(re.sub(pattern, rf'repository: {repository}\1 "{tag}"', values.read_text()))
+
+
+def use_redis_with_tls() -> None:
+    """Unlike the official image, the default Redis of our own cluster is built without TLS."""
+    if tag := os.environ.get("HIVE_TLS_REDIS_TAG"):
+        replace_default_image("library/redis", "library/redis", tag)
 
 
 def documented(page: str, heading: str, language: str = "sh") -> list[str]:
@@ -81,7 +134,7 @@ def documented(page: str, heading: str, language: str = "sh") -> list[str]:
 
 def run_block(block: str, **placeholders: str) -> str:
     """Runs commands of the manual, and returns their output. In placeholders, `_` stands for `-`."""
-    for placeholder, value in placeholders.items():
+    for placeholder, value in (placeholders | {"NAMESPACE": NAMESPACE}).items():
         block = block.replace(placeholder.replace("_", "-"), value)
     # `status` fails whenever two pods share a machine. `wait_until_stable` checks for all other problems.
     return run("bash", "-ec", block.replace("redis-hive status\n", "redis-hive status || true\n"))
@@ -96,16 +149,8 @@ def use_values(example: str) -> None:
     Path("my-values.yaml").write_text(Path(CHART, "examples", example).read_text())
 
 
-def wait_until(description: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        if time.monotonic() > deadline:
-            print(kubectl("get", "events", "--sort-by=.lastTimestamp"), file=sys.stderr)
-            for pod in kubectl("get", "pods", DATA_PODS, "--output=name").split():
-                subprocess.run(["kubectl", "exec", pod, "--container=hive", "--", "redis-hive", "status"],
-                               timeout=TIMEOUT)
-            sys.exit(f"FAILED: not within {TIMEOUT} s: {description}")
-        time.sleep(0.5)
+def wait_until(description: str, condition: Callable[[], object]) -> None:
+    testbed.wait_until(description, condition, TIMEOUT, interval=0.5)
 
 
 def workload() -> str:
@@ -114,15 +159,15 @@ def workload() -> str:
     return kubectl("get", "deployments,statefulsets", hive, "--output=name").strip()
 
 
-def status() -> subprocess.CompletedProcess[str]:
-    command = ["kubectl", "exec", workload(), "--container=hive", "--", "redis-hive", "status", "--json"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+def status(pod: str = "") -> dict:
+    """The status of this pod or of any, and nothing if the sidecar does not answer."""
+    command = ["kubectl", "exec", pod or workload(), "--container=hive", "--", "redis-hive", "status", "--json"]
+    return json.loads(output_of(*command) or "{}")
 
 
-def status_text(pod: str) -> str:
-    """The output of `status` in this pod, in one line."""
-    command = ["kubectl", "exec", pod, "--container=hive", "--", "redis-hive", "status"]
-    return " ".join(subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout.split())
+def problem(pod: str, code: str) -> str:
+    """The text of a problem, if this pod reports it."""
+    return " ".join(each["text"] for each in status(pod).get("diagnosis", []) if each["code"] == code)
 
 
 def nodes_by_pod() -> dict[str, str]:
@@ -138,7 +183,7 @@ def pod_with_own_node() -> tuple[str, str]:
 def master() -> tuple[str, str]:
     """The names of the master's pod and of its node."""
     pods = list_pods(DATA_PODS)
-    address = json.loads(status().stdout)["master"].split(":")[0]
+    address = status()["master"].split(":")[0]
     found = next(pod for pod in pods if pod["status"].get("podIP") == address)
     return found["metadata"]["name"], found["spec"]["nodeName"]
 
@@ -150,23 +195,18 @@ def wait_until_stable() -> None:
 
 
 def is_healthy() -> bool:
-    """The cluster has three machines, so pods have to share one after a drain, or if there are four."""
-    answer = status().stdout
-    return bool(answer) and all(problem["code"] == "same-machine" for problem in json.loads(answer)["diagnosis"])
+    """Pods have to share a machine after a drain, or if the cluster has fewer machines than the hive has pods."""
+    answer = status()
+    return bool(answer) and all(each["code"] == "same-machine" for each in answer["diagnosis"])
 
 
-def query_apps(path: str, cut_off_node: str | None = None) -> dict[str, dict]:
+def query_apps(path: str, cut_off_node: str | None = None) -> dict:
     """Requests a path from every application, and returns the responses by node."""
-    answers = {}
-    for pod in list_pods("--namespace=app", "--selector=app=app"):
-        if pod["spec"]["nodeName"] == cut_off_node:
-            continue
-        try:
-            with urllib.request.urlopen(f"http://{pod['status']['podIP']}:8080/{path}", timeout=60) as response:
-                answers[pod["spec"]["nodeName"]] = json.load(response)
-        except OSError as error:
-            sys.exit(f"FAILED: the application on {pod['spec']['nodeName']}: {error}")
-    return answers
+    pods = {pod["spec"]["nodeName"]: pod["metadata"]["name"] for pod in list_pods("--selector=app=app")}
+    pods.pop(cut_off_node, None)
+    expect(pods, "no application runs")
+    url = f"/api/v1/namespaces/{NAMESPACE}/pods/{{}}:8080/proxy/{path}"
+    return {node: json.loads(kubectl("get", "--raw", url.format(pod))) for node, pod in pods.items()}
 
 
 def all_apps_write(cut_off_node: str | None = None) -> bool:
@@ -189,7 +229,7 @@ def step(name: str, change: Callable[[], str | None], planned: bool = True) -> N
     errors = sum((Counter(report["errors"]) for report in reports), Counter[str]())
     gap = max(report["gap"] for report in reports)
     writes = sum(report["writes"] for report in reports)
-    missing = sum(response["missing"] for response in query_apps("check").values())
+    missing = sum(query_apps("lost").values())
     print(f"{name:34} {elapsed:5.0f} s {writes:7} writes {gap * 1000:6.0f} ms longest gap "
           f"{errors.total():3} errors {missing:3} lost", flush=True)
     for text, count in errors.items():
@@ -208,35 +248,32 @@ def refusals(reports: list[dict]) -> list[str]:
     return [text for text in errors if not text.startswith(("ConnectionError", "TimeoutError"))]
 
 
-def create_secret(namespace: str) -> None:
+def create_secret(name: str = "redis-hive") -> None:
     data = {"redis-password": PASSWORD, "hive-secret": secrets.token_hex(32)}
-    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "redis-hive"}, "stringData": data}
-    kubectl("apply", f"--namespace={namespace}", "--filename=-", stdin=json.dumps(secret))
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
+    kubectl("apply", "--filename=-", stdin=json.dumps(secret))
 
 
-def install(*values: str) -> None:
-    for namespace in ("shop", "app"):
-        kubectl("create", "namespace", namespace)
-    kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
-    kubectl("config", "set-context", "--current", "--namespace=shop")
-    create_secret("shop")
-    create_secret("app")
-    run("helm", "install", "redis-hive", CHART, *values, "--wait", f"--timeout={TIMEOUT}s")
-    run("helm", "test", "redis-hive")
-    script = str(Path(__file__).with_name("app.py"))
-    kubectl("create", "configmap", "app", "--namespace=app", f"--from-literal=PYTHON={sys.executable}",
-            f"--from-literal=SCRIPT={script}")
-    kubectl("apply", "--namespace=app", f"--filename={Path(__file__).with_name('app.yaml')}")
-    kubectl("rollout", "status", "daemonset/app", "--namespace=app", f"--timeout={TIMEOUT}s")
+def start_apps() -> None:
+    """A ConfigMap has the program and its packages, so the official image of Python is enough."""
+    with ZipFile("packages.zip", "w", ZIP_DEFLATED) as archive:
+        for package in (Path(module.__file__).parent for module in (redis, testbed)):
+            for file in package.rglob("*.py"):
+                archive.write(file, file.relative_to(package.parent))
+    Path("settings.py").write_text(APP_SETTINGS)
+    kubectl("create", "configmap", "app", f"--from-file=packages.zip,settings.py,{HERE}/app.py")
+    apply("app.yaml", IMAGE=f"docker.io/library/python:3.{sys.version_info.minor}-slim")
+    kubectl("rollout", "status", "daemonset/app", f"--timeout={TIMEOUT}s")
 
 
 @contextmanager
 def hive_with_apps(*values: str) -> Iterator[None]:
-    install(*values)
+    create_secret()
+    run("helm", "install", "redis-hive", CHART, *values, "--wait", f"--timeout={TIMEOUT}s")
+    run("helm", "test", "redis-hive")
+    start_apps()
     yield
     uninstall()
-    kubectl("delete", "namespace", "app", "shop")
-    kubectl("config", "set-context", "--current", "--namespace=default")
 
 
 def idle() -> None:
@@ -247,7 +284,7 @@ def delete_pod() -> None:
     kubectl("delete", "pod", master()[0])
 
 
-def drain() -> None:
+def drain_master() -> None:
     node = master()[1]
     kubectl("drain", node, "--ignore-daemonsets", "--delete-emptydir-data")
     kubectl("uncordon", node)
@@ -332,7 +369,7 @@ def refuse_rollback() -> None:
     """The first revision has three members."""
     pods = pod_uids(DATA_PODS)
     refusal_of("helm", "rollback", "redis-hive", "1")
-    if "would have no leader" not in (log := run_documented("docs/operate/upgrade.md", "Undo a change of the members")):
+    if "#undo-a-change" not in (log := run_documented("docs/operate/upgrade.md", "Undo a change of the members")):
         sys.exit(f"FAILED: the check before the rollback says: {log}")
     if pod_uids(DATA_PODS) != pods:
         sys.exit("FAILED: the refused rollback has changed pods")
@@ -344,8 +381,9 @@ def roll_back_unchecked_and_forward() -> None:
     wait_until("three pods are left", lambda: len(list_pods(DATA_PODS)) == 3)
 
     def names_the_way_out() -> bool:
-        text = status_text("redis-hive-0")
-        return "there is no leader" in text and "last working values" in text
+        answer = status("redis-hive-0")
+        codes = {each["code"] for each in answer.get("diagnosis", [])}
+        return bool(codes & {"member-missing", "members-conflict"}) and answer["leader"] is None
 
     wait_until("status says how to end the outage", names_the_way_out)
     query_apps("report")
@@ -380,12 +418,11 @@ def upgrade_beside_dead_machine() -> str:
     command = ["helm", "upgrade", "redis-hive", CHART, DURABLE,
                "--set=upgradeCheck.enabled=true,hive.settings.hold-timeout=7s"]
     refusal_of(*command)
-    if "a rollout could stop all writes" not in (log := kubectl("logs", "redis-hive-upgrade-check")):
-        sys.exit(f"FAILED: the check before the upgrade says: {log}")
+    exit_code = kubectl("get", "pod", "redis-hive-upgrade-check", "--output=jsonpath={..state.terminated.exitCode}")
+    expect(exit_code == "1", f"the check before the upgrade says: {kubectl('logs', 'redis-hive-upgrade-check')}")
     query_apps("report", dead)
     run(*command, "--no-hooks")
-    wait_until("the highest pod says why it stays",
-               lambda: "--quorum 2 needs this sidecar" in kubectl("logs", "redis-hive-2", "--container=hive"))
+    wait_until("the highest pod says why it stays", lambda: "--quorum 2" in problem("redis-hive-2", "stopping"))
     # A pod that does not stay has ended after --drain-timeout, which is 15 s.
     time.sleep(20)
     reports = list(query_apps("report", dead).values())
@@ -471,13 +508,13 @@ def outage_without_member() -> Iterator[tuple[str, str]]:
 
 def start_by_itself() -> None:
     with outage_without_member() as (_, present):
-        wait_until("the hive says that it will start", lambda: "[starts-soon]" in status_text(present))
+        wait_until("the hive says that it will start", lambda: problem(present, "starts-soon"))
 
 
 def start_without_member() -> None:
     with outage_without_member() as (absent, present):
         wait_until("the hive says for which member it waits",
-                   lambda: f"waits for the volume of {absent}," in status_text(present))
+                   lambda: f"start-without {absent}" in problem(present, "waits-for-disks"))
         time.sleep(VOLUME_WAIT + 10)
         if any(report["writes"] for report in query_apps("report").values()):
             sys.exit("FAILED: the hive began without a member")
@@ -486,13 +523,12 @@ def start_without_member() -> None:
 
 def redis_log(pod: str) -> str:
     """Empty until the container has started."""
-    command = ["kubectl", "logs", pod, "--container=redis", "--timestamps"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT).stdout
+    return output_of("kubectl", "logs", pod, "--container=redis", "--timestamps")
 
 
 def is_master(pod: str) -> bool:
     address = kubectl("get", "pod", pod, "--output=jsonpath={.status.podIP}")
-    return Redis(host=address, password=PASSWORD).info("replication")["role"] == "master"
+    return connect(address, password=PASSWORD).info("replication")["role"] == "master"
 
 
 def restart_beside_dead_node(name: str, dead: str, pod: str, restart: Callable[[str], None]) -> None:
@@ -511,11 +547,11 @@ def restart_beside_dead_node(name: str, dead: str, pod: str, restart: Callable[[
     time.sleep(max(0, synced_at + MAX_RESUME - time.time()))
     reports = query_apps("report", dead).values()
     resumed = max(report["gap_end"] for report in reports) - synced_at
-    missing = sum(response["missing"] for response in query_apps("check", dead).values())
+    missing = sum(query_apps("lost", dead).values())
     print(f"{name:34} {max(report['gap'] for report in reports):5.1f} s without writes, until {resumed:.1f} s "
           f"after the full sync {missing:3} lost", flush=True)
     if missing or resumed > MAX_RESUME:
-        sys.exit(f"FAILED: {name}: {status_text(pod)}")
+        sys.exit(f"FAILED: {name}: {status(pod)}")
 
 
 def kill_and_delete(pod: str) -> None:
@@ -533,9 +569,10 @@ def force_staying_pod(pod: str) -> None:
     """The old processes keep the volume for more than a minute. The new Redis must start when they end."""
     old = pod_uids(pod)
     kubectl("delete", "pod", pod, "--wait=false")
-    wait_until("the pod stays", lambda: "needs this" in kubectl("logs", pod, "--container=hive"))
+    wait_until("the pod stays", lambda: re.search("--quorum|--sync-replicas", problem(pod, "stopping")))
     kubectl("delete", "pod", pod, "--force", "--grace-period=0")
-    wait_until("its successor waits for the volume", lambda: "another Redis uses" in redis_log(pod))
+    wait_until("its successor waits for the volume",
+               lambda: output_of("kubectl", "exec", pod, "--container=redis", "--", "pidof", "flock"))
     time.sleep(70)
     kill_processes(old)
     freed_at = time.monotonic()
@@ -553,7 +590,7 @@ def kill_all_beside_dead_node(dead: str) -> None:
     query_apps("report", dead)
     wait_until("the hive starts by itself", lambda: all_apps_write(dead))
     elapsed = time.monotonic() - started
-    missing = sum(response["missing"] for response in query_apps("check", dead).values())
+    missing = sum(query_apps("lost", dead).values())
     print(f"{'all processes are killed':34} {elapsed:5.1f} s without writes {missing:3} lost", flush=True)
     if missing or elapsed < VOLUME_WAIT:
         sys.exit("FAILED: the hive lost writes, or did not wait for the third volume")
@@ -581,29 +618,25 @@ def two_of_three() -> None:
 
 
 def all_proxies_write() -> bool:
-    try:
-        return all(
-            Redis(host=pod["status"]["podIP"], password=PASSWORD, socket_timeout=2, retry=Retry(NoBackoff(), 0))
-            .set("through-proxy", "")
-            for pod in list_pods("--namespace=app", "--selector=app=proxy")
-        )
-    except RedisError:
-        return False
+    client = ["kubectl", "exec", workload(), "--container=redis", "--", "timeout", "2", "redis-cli", "-a", PASSWORD]
+    addresses = [pod["status"]["podIP"] for pod in list_pods("--selector=app=proxy")]
+    return {output_of(*client, "-h", address, "SET", "through-proxy", "") for address in addresses} == {"OK\n"}
 
 
+@hive_with_apps(DURABLE)
 def lose_all_pods() -> None:
     """The new hive begins with a lower epoch than `redis-hive proxy` knows, which has to follow it."""
-    kubectl("apply", "--namespace=app", f"--filename={Path(__file__).with_name('proxy.yaml')}")
-    kubectl("rollout", "status", "daemonset/proxy", "--namespace=app", f"--timeout={TIMEOUT}s")
+    apply("proxy.yaml", IMAGE=kubectl("get", workload(), '--output=jsonpath={..containers[?(@.name=="hive")].image}'))
+    kubectl("rollout", "status", "daemonset/proxy", f"--timeout={TIMEOUT}s")
     for _ in range(3):
         kubectl("exec", workload(), "--container=hive", "--", "redis-hive", "switchover")
         wait_until_stable()
     wait_until("every proxy serves the old hive", all_proxies_write)
-    old_epoch = json.loads(status().stdout)["epoch"]
+    old_epoch = status()["epoch"]
     started = time.monotonic()
     delete_all_by_force()
     wait_until_stable()
-    if json.loads(status().stdout)["epoch"] >= old_epoch:
+    if status()["epoch"] >= old_epoch:
         sys.exit("FAILED: the hive did not begin anew, so this shows nothing")
     wait_until("every proxy serves the new hive", all_proxies_write)
     print(f"{'all pods are deleted by force':34} {time.monotonic() - started:5.0f} s", flush=True)
@@ -626,11 +659,11 @@ def uninstall() -> None:
         sys.exit("FAILED: a pod stayed in Terminating")
 
 
+@hive_with_apps()
 def changes() -> None:
-    """Begins with the default values, and ends with the durable hive that the other scenarios need."""
+    admit_documented_pod()
     step("nothing happens", idle)
     step("kubectl delete pod (the master)", delete_pod)
-    step("kubectl drain (its node)", drain)
     step("helm upgrade", lambda: upgrade("--set=hive.settings.hold-timeout=6s"))
     step("helm rollback", roll_back)
     step("deploy/kubernetes/to-statefulset", to_statefulset)
@@ -638,36 +671,52 @@ def changes() -> None:
     step("helm upgrade (to durable.yaml)", lambda: upgrade(DURABLE), planned=False)
 
 
+@hive_with_apps()
+def drain() -> None:
+    step("kubectl drain (the master's node)", drain_master)
+
+
+@hive_with_apps(DURABLE)
+def dead_machine() -> None:
+    step("helm upgrade beside a dead machine", upgrade_beside_dead_machine, planned=False)
+
+
+@hive_with_apps(DURABLE)
 def failures() -> None:
     step("the master's pod is killed", lambda: kill_pods(master()[0]), planned=False)
     step("the master's node is cut off", cut_off, planned=False)
 
 
+@hive_with_apps(DURABLE)
 def resize() -> None:
     step("from 3 to 4 members", lambda: upgrade(DURABLE, "--set=replicas=4,quorum=3"))
     step("from 4 to 3 members", shrink)
 
 
+@hive_with_apps(DURABLE)
 def volumes() -> None:
     step("volumes are switched on", switch_volumes_on)
     step("all pods are deleted by force", delete_all_by_force, planned=False)
-    step("all processes are killed", lambda: kill_pods(DATA_PODS), planned=False)
     step("scale to 0 and back", scale_to_zero_and_back, planned=False)
     step("the master's volume is replaced", replace_volume)
     step("a volume is lost at 0 pods", lose_volume_in_outage, planned=False)
+    step("volumes are switched off", switch_volumes_off)
+
+
+@hive_with_apps(PERSISTENT)
+def volume_outages() -> None:
+    step("all processes are killed", lambda: kill_pods(DATA_PODS), planned=False)
     step("a member stays away at 0 pods", start_by_itself, planned=False)
     step("persistence.waitForAllVolumes", lambda: upgrade(PERSISTENT, "--set=persistence.waitForAllVolumes=true"))
     step("redis-hive start-without", start_without_member, planned=False)
-    step("volumes are switched off", switch_volumes_off)
 
 
 @contextmanager
 def task(name: str) -> Iterator[None]:
     """Prints how long a task of the manual takes until the hive is healthy."""
-    started = time.monotonic()
-    yield
-    wait_until_stable()
-    print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
+    with timed(name):
+        yield
+        wait_until_stable()
 
 
 def wait_for_service() -> None:
@@ -705,7 +754,7 @@ def restore_from_volume() -> None:
     expect_reply("OK", "SET shop:1 wrong")
     listing = run_documented(RESTORE_PAGE, "Open the backup volume")
     oldest = min(re.findall(r"backup_\S+\.rdb", listing))
-    run_block(documented(RESTORE_PAGE, "Restore all data")[1], NAME_OF_THE_FILE=oldest, NAMESPACE="default")
+    run_block(documented(RESTORE_PAGE, "Restore all data")[1], NAME_OF_THE_FILE=oldest)
     expect_reply("first", "GET shop:1")
     kubectl("delete", "pod", "rescue", "--now")
 
@@ -720,7 +769,7 @@ def switch_off_overnight() -> None:
     expect_reply("last", "GET shop:1")
     wait_until_stable()
     expect_reply("OK", "FLUSHALL")
-    run_block(load, NAMESPACE="default")
+    run_block(load)
     expect_reply("last", "GET shop:1")
 
 
@@ -748,9 +797,10 @@ def tasks() -> None:
 
 def tls() -> None:
     """The manual's commands make a certificate, install the chart with it, and run `helm test`."""
-    create_secret("default")
+    create_secret()
     use_values("durable.yaml")
-    run_documented("docs/connect/tls.md", "Create the certificate")
+    use_redis_with_tls()
+    run_documented("docs/connect/tls.md", "Create the certificate", default=NAMESPACE)
     wait_until_stable()
     kubectl("exec", workload(), "--container=hive", "--", "redis-hive", "switchover")
     run("helm", "test", "redis-hive")
@@ -761,16 +811,15 @@ def tls() -> None:
 def other_chart() -> None:
     """The hive begins with the volume of another Redis, and all pods get its data."""
     image = re.findall(r'image: "(.*/redis:.*)"', run("helm", "template", CHART))[0]
-    manifests = Path(__file__).with_name("other-chart.yaml").read_text()
-    kubectl("apply", "--filename=-", stdin=manifests.replace("REDIS_IMAGE", image))
+    apply("other-chart.yaml", IMAGE=image)
     kubectl("wait", "--for=condition=Ready", "pod/old-redis", f"--timeout={TIMEOUT}s")
     kubectl("exec", "old-redis", "--", "redis-cli", "-r", "1000", "INCR", "counter")
     kubectl("delete", "pod", "old-redis")
-    create_secret("default")
+    create_secret()
     use_values("persistent.yaml")
     run_documented(VOLUMES_PAGE, "Begin with the volume of another chart", OLD_CLAIM="old-redis")
     wait_until_stable()
-    found = [Redis(host=pod["status"]["podIP"], password=PASSWORD).get("counter") for pod in list_pods(DATA_PODS)]
+    found = [connect(pod["status"]["podIP"], password=PASSWORD).get("counter") for pod in list_pods(DATA_PODS)]
     if found != [b"1000"] * 3:
         sys.exit(f"FAILED: the pods have {found}")
     uninstall()
@@ -783,68 +832,3 @@ def release() -> None:
         print(f"==== SKIPPED: release: {program} is not static", flush=True)
         return
     run(str(ROOT / "tests/release/install"), program)
-
-
-def sharding(name: str, program: str = "sharding.py") -> None:
-    if subprocess.run([sys.executable, "-B", str(Path(__file__).with_name(program)), name]).returncode != 0:
-        sys.exit(f"FAILED: {name}")
-
-
-# These change one hive, to which the applications write.
-SCENARIOS: dict[str, Callable[[], None]] = {
-    "changes": changes,
-    "failures": failures,
-    "dead-machine": lambda: step("helm upgrade beside a dead machine", upgrade_beside_dead_machine, planned=False),
-    "resize": resize,
-    "volumes": volumes,
-    # This is the last one, because it loses the keys that every step looks for.
-    "new-hive": lose_all_pods,
-}
-# Each of these installs a hive of its own.
-INSTALLATIONS: dict[str, Callable[[], None]] = {
-    "rollback": rollback,
-    "two-of-three": two_of_three,
-    "tasks": tasks,
-    "tls": tls,
-    "other-chart": other_chart,
-    "release": release,
-    "installation": lambda: sharding("installation", "installation.py"),
-    "installation-modes": lambda: sharding("installation-modes", "installation.py"),
-    "object-storage": lambda: sharding("object-storage", "object_storage.py"),
-    "sharding-object-storage": lambda: sharding("sharding-object-storage", "object_storage.py"),
-    "sharding": lambda: sharding("sharding"),
-    "sharding-dead-machine": lambda: sharding("sharding-dead-machine"),
-    "sharding-dead-replica": lambda: sharding("sharding-dead-replica"),
-    "sharding-hooks": lambda: sharding("sharding-hooks"),
-    "sharding-names": lambda: sharding("sharding-names", "sharding_names.py"),
-    "sharding-outside": lambda: sharding("sharding-outside", "sharding_names.py"),
-    "sharding-tasks": lambda: sharding("sharding-tasks", "sharding_tasks.py"),
-    "applications": lambda: sharding("applications", "applications.py"),
-    "sharding-applications": lambda: sharding("sharding-applications", "applications.py"),
-}
-
-
-def main() -> None:
-    names = [*SCENARIOS, *INSTALLATIONS]
-    selected = set(sys.argv[1:] or names)
-    if unknown := selected - set(names):
-        sys.exit(f"there is no scenario {', '.join(unknown)}: choose from {', '.join(names)}")
-    # The manual's commands run in the root of a checkout, and write files there. /run ends with the cluster.
-    os.chdir(mkdtemp(dir="/run"))
-    Path("deploy").symlink_to(ROOT / "deploy")
-    if selected & set(SCENARIOS):
-        with hive_with_apps(*([] if "changes" in selected else [DURABLE])):
-            admit_documented_pod()
-            for name, play in SCENARIOS.items():
-                if name in selected:
-                    play()
-    kubectl("config", "set-context", "--current", "--namespace=default")
-    for name, play in INSTALLATIONS.items():
-        if name in selected:
-            started = time.monotonic()
-            play()
-            print(f"{name:34} {time.monotonic() - started:5.0f} s", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -3,11 +3,13 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: client
+  namespace: default
 spec:
+  nodeName: NODE
   terminationGracePeriodSeconds: 0
   # The manual's settings name the Service as an application in its namespace does.
   dnsConfig:
-    searches: [sharding-names.svc.cluster.local]
+    searches: [NAMESPACE.svc.cluster.local]
   containers:
     - name: client
       # The image only has links into /host, so Python and the program come from this machine.

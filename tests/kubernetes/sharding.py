@@ -1,14 +1,9 @@
-"""Follows the manual of the chart redis-hive-cluster, while redis-py writes in its cluster mode.
+"""Follows the manual of the chart redis-hive-cluster, while redis-py writes in its cluster mode."""
 
-`tests/kubernetes/run sharding` starts this program inside the cluster. It prints a line for each step.
-The argument is one of the `SCENARIOS`.
-"""
-
-import itertools
 import json
+import re
 import subprocess
 import sys
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -16,11 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import redis
 from redis import Redis
-from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
-from redis.exceptions import RedisClusterException, RedisError
-from redis.retry import Retry
+from redis.exceptions import RedisError
+
+import testbed
 from scenario import (
     PASSWORD,
     TIMEOUT,
@@ -34,6 +30,7 @@ from scenario import (
     run_documented,
     wait_until,
 )
+from testbed.writer import Write, Writer, count_missing, in_turn, setting
 
 NAME = "redis-hive-cluster"
 PAGE = "docs/cluster/install.md"
@@ -87,40 +84,20 @@ def connect(**tls: object) -> RedisCluster:
     return RedisCluster(host=list_pods(PODS)[0]["status"]["podIP"], port=6379, password=PASSWORD, **tls)
 
 
-def count_lost(client: RedisCluster) -> int:
-    pipeline = client.pipeline()
-    for key in written:
-        pipeline.get(key)
-    return pipeline.execute().count(None)
-
-
 def step(name: str, change: Callable[[], object], planned: bool = True) -> None:
     """Makes a change under load. Ends the test if a write is lost, or fails in a planned change."""
-    client, stop = connect(), threading.Event()
-    errors: list[str] = []
-
-    def write() -> None:
-        for number in itertools.takewhile(lambda _: not stop.wait(0.005), itertools.count()):
-            try:
-                client.set(f"{name} {number}", 1)
-                written.append(f"{name} {number}")
-            except (RedisError, RedisClusterException) as error:
-                errors.append(repr(error))
-
-    writer = threading.Thread(target=write, daemon=True)
-    started, earlier = time.monotonic(), len(written)
-    writer.start()
-    wait_until("the client writes", lambda: len(written) > earlier)
-    change()
-    wait_until_complete(wanted_shards())
-    if not writer.is_alive():
-        sys.exit(f"FAILED: {name}: the client has crashed")
-    stop.set()
-    writer.join()
-    seconds, writes, lost = time.monotonic() - started, len(written) - earlier, count_lost(connect())
-    print(f"{name:34} {seconds:5.0f} s {writes:7} writes {len(errors):3} errors {lost:3} lost", flush=True)
-    if lost or (errors and planned):
-        sys.exit(f"FAILED: {name}: {errors[:3]}")
+    started = time.monotonic()
+    with Writer(name, setting(connect()), interval=0.005) as writer:
+        writer.wait_for_writes()
+        change()
+        wait_until_complete(wanted_shards())
+    written.extend(writer.keys)
+    seconds, errors, lost = time.monotonic() - started, writer.errors, count_missing(connect(), written)
+    print(f"{name:34} {seconds:5.0f} s {writer.writes:7} writes {errors.total():3} errors {lost:3} lost", flush=True)
+    # Any other exception than those of redis-py is a crash of the client.
+    crashes = [error for error in errors if not hasattr(redis.exceptions, error.partition(":")[0])]
+    if lost or crashes or (errors and planned):
+        sys.exit(f"FAILED: {name}: {errors}")
 
 
 def drain() -> None:
@@ -138,7 +115,7 @@ def resize_and_upgrade() -> None:
     step("drain", drain)
     if "upgrade-check" not in refusal_of(*HELM_UPGRADE, "--set=shards=3"):
         sys.exit("FAILED: the upgrade that drops a shard fails for another reason")
-    if "shard 3 still has 4096 slots" not in kubectl("logs", f"{NAME}-upgrade-check"):
+    if not {"3", "4096", "drainingShards"} <= set(re.findall(r"\w+", kubectl("logs", f"{NAME}-upgrade-check"))):
         sys.exit("FAILED: the log of the hook lacks the reason")
     step("4 to 3 shards", lambda: run_block(move_slots))
     step("remove the drained shard", lambda: run_block(remove_pods))
@@ -166,8 +143,7 @@ def back_up(folder: Path) -> str:
 
 def install_as_documented() -> None:
     # `auth.generate` keeps an existing Secret, so the cluster gets the password that the clients of the tests know.
-    secret = json.loads(kubectl("get", "secret", "redis-hive", "--output=json")) | {"metadata": {"name": NAME}}
-    kubectl("apply", "--filename=-", stdin=json.dumps(secret))
+    create_secret(NAME)
     run_documented(PAGE, "Install the chart")
 
 
@@ -179,13 +155,14 @@ def uninstall() -> None:
 def restore_with_tls(backup: str) -> None:
     """The new cluster has the values that the first one lacks."""
     started = time.monotonic()
+    create_secret()
     run_block(documented("docs/connect/tls.md", "Create the certificate")[0])
     kubectl("create", "secret", "generic", "tls", "--from-file=ca.crt", "--from-file=tls.crt", "--from-file=tls.key")
     run(*HELM_UPGRADE, "--values=backup.yaml", f"--set=backup.restoreFrom={backup},persistence.enabled=true",
         "--set=auth.existingSecret=redis-hive,auth.username=hive",
         "--set=tls.enabled=true,tls.existingSecret=tls,tls.serverName=redis-hive")
     wait_until_complete(3)
-    lost = count_lost(connect(ssl=True, ssl_ca_certs="ca.crt", ssl_check_hostname=False))
+    lost = count_missing(connect(ssl=True, ssl_ca_certs="ca.crt", ssl_check_hostname=False), written)
     seconds = time.monotonic() - started
     print(f"{'restore, with TLS':34} {seconds:5.0f} s {len(written):7} keys {lost:16} lost", flush=True)
     if lost:
@@ -228,7 +205,7 @@ def wait_until_spread() -> dict:
         nonlocal status, masters, since
         status, earlier = healthy_status(), masters
         masters = master_machines(status) if status else []
-        at_risk = any("would stop the cluster" in warning for warning in status.get("warnings", []))
+        at_risk = any(problem["code"] == "cluster-same-machine" for problem in status.get("diagnosis", []))
         if not masters or masters != earlier or at_risk or 2 * max(Counter(masters).values()) > len(masters):
             since = time.monotonic()
         return time.monotonic() - since > STABLE_MASTERS
@@ -238,8 +215,7 @@ def wait_until_spread() -> dict:
 
 
 def connect_to_node(address: str) -> Redis:
-    return Redis(host=address, password=PASSWORD, socket_timeout=0.5, socket_connect_timeout=0.5,
-                 retry=Retry(NoBackoff(), 0))
+    return testbed.connect(address, timeout=0.5, socket_connect_timeout=0.5, password=PASSWORD)
 
 
 def find_tag(master: Redis) -> int:
@@ -251,42 +227,27 @@ def find_tag(master: Redis) -> int:
     raise RuntimeError("the master serves no key")
 
 
-class ShardWriter(threading.Thread):
-    """Writes to one shard, through any of its nodes that accepts it. `written` only gets the replicated keys."""
+def shard_writer(shard: dict, prefix: str) -> Writer:
+    """Writes to one shard, through any of its nodes that accepts it, and remembers only the replicated keys."""
 
-    def __init__(self, shard: dict, prefix: str, stop: threading.Event) -> None:
-        super().__init__(daemon=True)
-        nodes = sorted(shard["nodes"], key=lambda node: node["state"] != "master")
-        self.clients = [connect_to_node(node["address"]) for node in nodes]
-        self.prefix, self.stop = prefix, stop
-        self.last_write = 0.0
+    def replicating(client: Redis) -> Write:
+        return lambda key: client.pipeline(transaction=False).set(key, 1).wait(1, 100).execute()[1] > 0
 
-    def run(self) -> None:
-        tag = find_tag(self.clients[0])
-        for number in itertools.takewhile(lambda _: not self.stop.wait(0.02), itertools.count()):
-            key = f"{{{tag}}} {self.prefix} {number}"
-            try:
-                _, replicas = self.clients[0].pipeline(transaction=False).set(key, 1).wait(1, 100).execute()
-            except RedisError:
-                self.clients.append(self.clients.pop(0))
-                continue
-            self.last_write = time.monotonic()
-            if replicas:
-                written.append(key)
+    nodes = sorted(shard["nodes"], key=lambda node: node["state"] != "master")
+    clients = [connect_to_node(node["address"]) for node in nodes]
+    return Writer(f"{{{find_tag(clients[0])}}} {prefix}", in_turn(list(map(replicating, clients))), interval=0.02)
 
 
 def lose_machine(machine: str, status: dict) -> None:
     """Takes the network link of a machine down until every shard takes writes again."""
-    stop, earlier = threading.Event(), len(written)
-    writers = [ShardWriter(shard, machine, stop) for shard in status["shards"]]
-    for writer in writers:
-        writer.start()
+    earlier = len(written)
+    writers = [shard_writer(shard, machine).start() for shard in status["shards"]]
 
     def all_write_since(start: float) -> bool:
         # The surviving masters take writes until the node timeout, so an old write proves nothing.
-        return all(writer.last_write > max(start, time.monotonic() - 1) for writer in writers)
+        return all(writer.last_writes[0] > max(start, time.monotonic() - 1) for writer in writers)
 
-    wait_until("every shard takes writes", lambda: all_write_since(0) and len(written) > earlier + 200)
+    wait_until("every shard takes writes", lambda: all_write_since(0) and all(len(it.keys) > 50 for it in writers))
     run("ip", "link", "set", machine, "down")
     died = time.monotonic()
     try:
@@ -298,10 +259,10 @@ def lose_machine(machine: str, status: dict) -> None:
         run("ip", "link", "set", machine, "up")
     kubectl("wait", "--for=condition=Ready", f"node/{machine}", f"--timeout={TIMEOUT}s")
     wait_until_complete(len(writers))
-    stop.set()
     for writer in writers:
-        writer.join()
-    name, lost = f"{machine} dies with {master_machines(status).count(machine)} masters", count_lost(connect())
+        written.extend(writer.stop())
+    name = f"{machine} dies with {master_machines(status).count(machine)} masters"
+    lost = count_missing(connect(), written)
     print(f"{name:34} {seconds:5.1f} s {len(written) - earlier:7} writes {lost:14} lost", flush=True)
     if lost:
         sys.exit(f"FAILED: {name}: replicated writes are lost")
@@ -311,6 +272,7 @@ def lose_machine(machine: str, status: dict) -> None:
 
 def dead_machines() -> None:
     """Four shards on three machines, so one machine has half of the masters. That machine dies first."""
+    create_secret()
     upgrade("auth.existingSecret=redis-hive", "shards=4", "persistence.enabled=true")
     expect_even_pods()
     remaining = {pod["spec"]["nodeName"] for pod in list_pods(PODS)}
@@ -345,19 +307,17 @@ def restart_master(name: str, key: str) -> float:
 
 def dead_replica() -> None:
     """A master restarts a minute after the machine of its replica has died, and must serve again by itself."""
+    create_secret()
     upgrade("auth.existingSecret=redis-hive", "persistence.enabled=true")
     master, replica = sorted(wait_until_spread()["shards"][0]["nodes"], key=lambda node: node["state"] != "master")
     client, machine = connect_to_node(master["address"]), replica["machine"]
     tag = find_tag(client)
     run("ip", "link", "set", machine, "down")
     try:
-        died = time.monotonic()
-        for number in itertools.takewhile(lambda _: time.monotonic() - died < REPLICA_ABSENCE, itertools.count()):
-            # Only the master's disk has these keys. A write may time out while another shard fails over.
-            with suppress(RedisError):
-                client.set(f"{{{tag}}} alone {number}", 1)
-                written.append(f"{{{tag}}} alone {number}")
-            time.sleep(0.05)
+        # Only the master's disk has these keys. A write may time out while another shard fails over.
+        with Writer(f"{{{tag}}} alone", setting(client), interval=0.05) as writer:
+            time.sleep(REPLICA_ABSENCE)
+        written.extend(writer.keys)
         if not written:
             sys.exit("FAILED: the master takes no writes without its replica")
         seconds = restart_master(master["name"], f"{{{tag}}} restarted")
@@ -365,7 +325,7 @@ def dead_replica() -> None:
         run("ip", "link", "set", machine, "up")
     kubectl("wait", "--for=condition=Ready", f"node/{machine}", f"--timeout={TIMEOUT}s")
     wait_until_complete(3)
-    name, lost = "a master restarts without replica", count_lost(connect())
+    name, lost = "a master restarts without replica", count_missing(connect(), written)
     print(f"{name:34} {seconds:5.1f} s {len(written):7} writes {lost:14} lost", flush=True)
     if lost:
         sys.exit(f"FAILED: {name}: acknowledged writes are lost")
@@ -413,6 +373,7 @@ def grow_and_roll_back(wait: bool) -> None:
 
 def hooks() -> None:
     """Without volumes, the data is gone with the pods that Helm stops."""
+    create_secret()
     upgrade("auth.existingSecret=redis-hive")
     wait_until_complete(3)
     step("helm upgrade beside a pending pod", upgrade_beside_pending_pod, planned=False)
@@ -420,24 +381,3 @@ def hooks() -> None:
     if wanted_shards() == 3:
         step("growth, ready pods and rollback", lambda: grow_and_roll_back(wait=True), planned=False)
     uninstall()
-
-
-SCENARIOS: dict[str, Callable[[], None]] = {
-    "sharding": follow_manual,
-    "sharding-dead-machine": dead_machines,
-    "sharding-dead-replica": dead_replica,
-    "sharding-hooks": hooks,
-}
-
-
-def main(scenarios: dict[str, Callable[[], None]]) -> None:
-    name = sys.argv[1]
-    kubectl("create", "namespace", name)
-    kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
-    kubectl("config", "set-context", "--current", f"--namespace={name}")
-    create_secret(name)
-    scenarios[name]()
-
-
-if __name__ == "__main__":
-    main(SCENARIOS)

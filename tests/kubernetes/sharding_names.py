@@ -1,8 +1,4 @@
-"""Reaches a cluster by the names of its pods, with TLS and the manual's settings for redis-py.
-
-`tests/kubernetes/run sharding-names sharding-outside` starts this program inside Kubernetes. It prints a line for each
-step. The argument is one of the `SCENARIOS`.
-"""
+"""Reaches a cluster by the names of its pods, with TLS and the manual's settings for redis-py."""
 
 import json
 import re
@@ -13,15 +9,34 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
 
 from redis.connection import SSLConnection
 from redis.exceptions import AskError, RedisError
-from scenario import PASSWORD, TIMEOUT, documented, kubectl, list_pods, refusal_of, run, run_documented, wait_until
-from sharding import HELM_UPGRADE, NAME, PODS, main, pod_ids, uninstall, upgrade, wait_until_complete, wanted_shards
+
+from scenario import (
+    HERE,
+    NAMESPACE,
+    PASSWORD,
+    TIMEOUT,
+    apply,
+    create_secret,
+    documented,
+    expect,
+    kubectl,
+    list_pods,
+    refusal_of,
+    run,
+    run_documented,
+    wait_until,
+)
+from sharding import HELM_UPGRADE, NAME, PODS, pod_ids, uninstall, upgrade, wait_until_complete, wanted_shards
+from testbed import ROOT
+from testbed.network import add_host, launcher
+from testbed.writer import ask
 
 CLUSTER_PAGE = "docs/connect/cluster.md"
 CLIENT_PAGE = "docs/connect/python.md"
@@ -29,8 +44,8 @@ STARTUP_NODE = f'ClusterNode("{NAME}", 6379)'
 # The longest write in seconds. The client retries, so a name that leads to a pod's old address shows here, and only
 # later as an error.
 MAX_WRITE = 3
-# The domain of the pods below the headless Service, in the scenario sharding-names.
-PEERS = f"{NAME}-peers.sharding-names.svc.cluster.local"
+# The domain of the pods below the headless Service.
+PEERS = f"{NAME}-peers.{NAMESPACE}.svc.cluster.local"
 # As in the manual's examples. Only the file of hosts in the outside network has these names.
 OUTSIDE_DOMAIN = "redis.example.com"
 FIRST_NODE_PORT = 30100
@@ -43,8 +58,8 @@ IN_POD = ["env", "KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false",
           "kubectl", "exec", "--namespace=default", "--stdin", "client", "--"]
 
 
-def create_certificate(*names: str) -> None:
-    """The certificate has only these DNS names. The Secret is the chart's default."""
+def create_certificate(secret: str, *names: str) -> None:
+    """The certificate has only these DNS names."""
     key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
     run("openssl", "req", "-x509", *key, "-subj", "/CN=ca", "-addext", "keyUsage=critical,keyCertSign",
         "-keyout", "ca.key", "-out", "ca.crt")
@@ -53,7 +68,7 @@ def create_certificate(*names: str) -> None:
         "-addext", f"subjectAltName={','.join(f'DNS:{name}' for name in names)}",
         "-keyout", "tls.key", "-out", "tls.crt")
     files = ["--from-file=ca.crt", "--from-file=tls.crt", "--from-file=tls.key"]
-    kubectl("create", "secret", "generic", f"{NAME}-tls", *files)
+    kubectl("create", "secret", "generic", secret, *files)
 
 
 def install(*arguments: str) -> None:
@@ -78,25 +93,32 @@ def documented_settings(old: str = STARTUP_NODE, new: str = STARTUP_NODE) -> str
 
 
 @contextmanager
-def client_command(launcher: list[str], settings: str) -> Iterator[list[str]]:
-    """The command that runs sharding_client.py through a launcher. All machines see the same /tmp."""
+def client_command(prefix: list[str], settings: str) -> Iterator[list[str]]:
+    """The command that runs app.py after a prefix. All machines see the same /tmp."""
     with TemporaryDirectory(dir="/tmp") as folder:
         shutil.copy("ca.crt", folder)
         Path(folder, "settings.py").write_text(settings)
-        program = str(Path(__file__).with_name("sharding_client.py"))
-        yield [*launcher, "env", f"REDIS_PASSWORD={PASSWORD}", sys.executable, program, folder]
+        environment = ["env", f"REDIS_PASSWORD={PASSWORD}", f"PYTHONPATH={ROOT}/tests"]
+        yield [*prefix, *environment, sys.executable, "-B", f"{HERE}/app.py", folder, "1", "0.01"]
+
+
+def start_client_pod(node: str = "node1") -> str:
+    """Returns the address of the pod."""
+    apply("sharding-client.yaml", NODE=node)
+    kubectl("wait", "--namespace=default", "--for=condition=Ready", "pod/client", f"--timeout={TIMEOUT}s")
+    return kubectl("get", "--namespace=default", "pod/client", "--output=jsonpath={.status.podIP}")
 
 
 class Client:
-    """A running sharding_client.py."""
+    """A running app.py."""
 
-    def __init__(self, process: subprocess.Popen[str]) -> None:
-        self.process = process
+    def __init__(self, host: str) -> None:
+        self.host = host
 
     def report(self) -> dict:
-        with suppress(BrokenPipeError):
-            print(file=self.process.stdin, flush=True)
-        return json.loads(self.process.stdout.readline() or sys.exit("FAILED: the client has ended"))
+        # A write that hangs at the end of a change still belongs to that change.
+        ask(self.host, "wait")
+        return ask(self.host, "report") | {name: ask(self.host, name) for name in ("lost", "masters")}
 
     def step(self, name: str, change: Callable[[], object], endpoint: str) -> None:
         """Makes a planned change, after which the endpoint of each master must match a pattern."""
@@ -105,23 +127,20 @@ class Client:
         shards = wanted_shards()
         wait_until_complete(shards)
         seconds, report = time.monotonic() - started, self.report()
-        print(f"{name:34} {seconds:5.0f} s {report['writes']:7} writes {report['longest'] * 1000:6.0f} ms longest "
+        print(f"{name:34} {seconds:5.0f} s {report['writes']:7} writes {report['gap'] * 1000:6.0f} ms longest "
               f"{sum(report['errors'].values()):3} errors {report['lost']:3} lost", flush=True)
-        if report["errors"] or report["lost"] or report["longest"] > MAX_WRITE or not report["writes"]:
+        if report["errors"] or report["lost"] or report["gap"] > MAX_WRITE or not report["writes"]:
             sys.exit(f"FAILED: {name}: {report}")
         if [bool(re.fullmatch(endpoint, master)) for master in report["masters"]] != [True] * shards:
             sys.exit(f"FAILED: {name}: expected {shards} masters like {endpoint}, but found {report['masters']}")
 
 
 @contextmanager
-def running_client(launcher: list[str], settings: str) -> Iterator[Client]:
-    with (
-        client_command(launcher, settings) as command,
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process,
-    ):
-        client = Client(process)
-        wait_until("the client writes", lambda: client.report()["writes"] > 0)
-        yield client
+def running_client(prefix: list[str], host: str, settings: str) -> Iterator[Client]:
+    with client_command(prefix, settings) as command, subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        wait_until("the client writes", lambda: process.poll() is not None or ask(host, "report"))
+        expect(process.poll() is None, "the client has ended")
+        yield Client(host)
 
 
 @contextmanager
@@ -213,21 +232,21 @@ def switch_names(enabled: bool) -> None:
 
 def from_pod() -> None:
     """The cluster begins with addresses, at which a client cannot check the name in the certificate."""
-    create_certificate(NAME, f"*.{PEERS}")
-    kubectl("apply", "--namespace=default", f"--filename={Path(__file__).with_name('sharding-client.yaml')}")
+    create_secret()
+    create_certificate(f"{NAME}-tls", NAME, f"*.{PEERS}")
     install()
-    kubectl("wait", "--namespace=default", "--for=condition=Ready", "pod/client", f"--timeout={TIMEOUT}s")
+    pod = start_client_pod()
     with client_command(IN_POD, documented_settings() + "client.ping(target_nodes='primaries')\n") as command:
         if "IP address mismatch" not in (error := refusal_of(*command)):
             sys.exit(f"FAILED: expected that the manual's client refuses an address: {error}")
     by_name, by_address = rf"{NAME}-\d-\d\.{PEERS}:6379", r"10\.91\.\d\.\d+:6379"
     lenient = documented_settings("ssl=True,", "ssl=True, ssl_check_hostname=False,")
-    with running_client(IN_POD, lenient) as client:
+    with running_client(IN_POD, pod, lenient) as client:
         client.step("names are switched on", lambda: switch_names(True), by_name)
-    with running_client(IN_POD, documented_settings()) as client:
+    with running_client(IN_POD, pod, documented_settings()) as client:
         client.step("from a pod: rollout", lambda: roll_out("podAnnotations.restarted=once"), by_name)
         client.step("from a pod: 3 to 4 shards", lambda: upgrade("shards=4"), by_name)
-    with running_client(IN_POD, lenient) as client:
+    with running_client(IN_POD, pod, lenient) as client:
         client.step("names are switched off", lambda: switch_names(False), by_address)
     kubectl("delete", "--namespace=default", "pod/client")
     uninstall()
@@ -235,21 +254,16 @@ def from_pod() -> None:
 
 def create_outside_network(hosts: Path) -> list[str]:
     """Returns a launcher. Its programs reach only the machines and the load balancers, and know only these hosts."""
-    run("ip", "netns", "add", "outside")
-    run("ip", "link", "add", "outside", "type", "veth", "peer", "name", "eth0", "netns", "outside")
-    run("ip", "link", "set", "outside", "master", "nodes", "up")
-    in_network = ["ip", "-netns", "outside"]
-    run(*in_network, "address", "add", f"{OUTSIDE_ADDRESS}/16", "dev", "eth0")
-    run(*in_network, "link", "set", "eth0", "up")
-    run(*in_network, "route", "add", "10.93.0.0/24", "via", GATEWAY)
+    add_host(OUTSIDE_ADDRESS, bridge="nodes")
+    run(*launcher(OUTSIDE_ADDRESS), "ip", "route", "add", "10.93.0.0/24", "via", GATEWAY)
     mounts = f'mount --bind {hosts} /etc/hosts && mount --bind /dev/null /etc/resolv.conf && exec "$@"'
     # `ip netns exec` gives the program its own mounts.
-    return ["ip", "netns", "exec", "outside", "sh", "-c", mounts, "-"]
+    return ["ip", "netns", "exec", OUTSIDE_ADDRESS, "sh", "-c", mounts, "-"]
 
 
 def expect_no_route_to_pods() -> None:
     for pod in list_pods(PODS):
-        error = refusal_of("ip", "-netns", "outside", "route", "get", pod["status"]["podIP"])
+        error = refusal_of(*launcher(OUTSIDE_ADDRESS), "ip", "route", "get", pod["status"]["podIP"])
         if "unreachable" not in error:
             sys.exit(f"FAILED: expected no route to the pods: {error}")
 
@@ -308,7 +322,7 @@ def through_load_balancers(outside: list[str], hosts: Path) -> None:
                 f"--set=external.loadBalancerSourceRanges[0]={OUTSIDE_ADDRESS}/32")
     startup_nodes = ", ".join(f'ClusterNode("{NAME}-0-{ordinal}.{OUTSIDE_DOMAIN}", 6379)' for ordinal in range(2))
     endpoint = rf"{NAME}-\d-\d\.{OUTSIDE_DOMAIN}:6379"
-    with running_client(outside, documented_settings(new=startup_nodes)) as client:
+    with running_client(outside, OUTSIDE_ADDRESS, documented_settings(new=startup_nodes)) as client:
         roll_out_and_grow(client, "load balancers", endpoint, grow)
         client.step("load balancers: 4 to 3 shards", shrink, endpoint)
     expect_service_for_each_pod(3)
@@ -319,13 +333,14 @@ def through_node_ports(outside: list[str], hosts: Path) -> None:
     hosts.write_text(f"{GATEWAY} {OUTSIDE_DOMAIN}\n")
     install("--values=my-cluster-ports.yaml")
     startup_nodes = ", ".join(f'ClusterNode("{OUTSIDE_DOMAIN}", {FIRST_NODE_PORT + ordinal})' for ordinal in range(2))
-    with running_client(outside, documented_settings(new=startup_nodes)) as client:
+    with running_client(outside, OUTSIDE_ADDRESS, documented_settings(new=startup_nodes)) as client:
         roll_out_and_grow(client, "node ports", rf"{OUTSIDE_DOMAIN}:301[0-3][01]", lambda: upgrade("shards=4"))
     uninstall()
 
 
 def from_outside() -> None:
-    create_certificate(NAME, OUTSIDE_DOMAIN, f"*.{OUTSIDE_DOMAIN}")
+    create_secret()
+    create_certificate(f"{NAME}-tls", NAME, OUTSIDE_DOMAIN, f"*.{OUTSIDE_DOMAIN}")
     # These blocks write the files with the values.
     run_documented(CLUSTER_PAGE, "From outside Kubernetes")
     hosts = Path("hosts").resolve()
@@ -333,12 +348,3 @@ def from_outside() -> None:
     outside = create_outside_network(hosts)
     through_load_balancers(outside, hosts)
     through_node_ports(outside, hosts)
-
-
-SCENARIOS: dict[str, Callable[[], None]] = {
-    "sharding-names": from_pod,
-    "sharding-outside": from_outside,
-}
-
-if __name__ == "__main__":
-    main(SCENARIOS)

@@ -1,12 +1,20 @@
-"""Does the rarer tasks of the manual on one cluster, while redis-py writes in its cluster mode.
-
-`tests/kubernetes/run sharding-tasks` starts this program inside Kubernetes. It prints a line for each step.
-"""
+"""Does the rarer tasks of the manual on one cluster, while redis-py writes in its cluster mode."""
 
 import sys
 import time
 
-from scenario import TIMEOUT, VOLUMES_PAGE, documented, kubectl, refusal_of, run, run_block, run_documented, wait_until
+from scenario import (
+    TIMEOUT,
+    VOLUMES_PAGE,
+    create_secret,
+    documented,
+    kubectl,
+    refusal_of,
+    run,
+    run_block,
+    run_documented,
+    wait_until,
+)
 from sharding import (
     HELM_UPGRADE,
     NAME,
@@ -14,7 +22,6 @@ from sharding import (
     PODS,
     RESIZE_PAGE,
     healthy_status,
-    main,
     pod_ids,
     step,
     uninstall,
@@ -22,7 +29,6 @@ from sharding import (
     wait_until_complete,
 )
 
-SCENARIO = "sharding-tasks"
 VALUES = "auth.existingSecret=redis-hive,persistence.enabled=true"
 
 
@@ -81,19 +87,19 @@ def apply_twice() -> None:
     """The manual leaves the hooks out. The second apply must also pass with them, although their pods cannot change."""
     started = time.monotonic()
     apply = documented(PAGE, "Argo CD and `helm template`")[0]
-    run_block(apply, NAMESPACE=SCENARIO)
+    run_block(apply)
     wait_until_complete(3)
-    run_block(apply, NAMESPACE=SCENARIO)
+    run_block(apply)
     for values in ("shards=3", "shards=3,drainingShards=1"):
         manifests = run("helm", "template", NAME, f"deploy/helm/{NAME}", f"--set={VALUES},{values}")
         kubectl("apply", "--filename=-", stdin=manifests)
     kubectl("rollout", "status", f"statefulset/{NAME}-3", f"--timeout={TIMEOUT}s")
     wait_until_complete(3)
     print(f"{'helm template | kubectl apply':34} {time.monotonic() - started:5.0f} s", flush=True)
-    kubectl("delete", "namespace", SCENARIO)
 
 
 def tasks() -> None:
+    create_secret()
     upgrade(VALUES, "shards=4")
     wait_until_complete(4)
     step("helm test", lambda: run("helm", "test", NAME))
@@ -104,7 +110,3 @@ def tasks() -> None:
     uninstall()
     expect_claims(0)
     apply_twice()
-
-
-if __name__ == "__main__":
-    main({SCENARIO: tasks})
