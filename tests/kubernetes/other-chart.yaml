@@ -12,13 +12,12 @@ kind: Pod
 metadata:
   name: old-redis
 spec:
-  securityContext: {runAsGroup: 1001, fsGroup: 1001}
+  securityContext: {runAsUser: 1001, runAsGroup: 1001, fsGroup: 1001}
   containers:
     - name: redis
       image: IMAGE
       command: [redis-server, --dir, /data, --appendonly, "yes"]
       securityContext:
-        runAsUser: 1001
         runAsNonRoot: true
         allowPrivilegeEscalation: false
         capabilities: {drop: [ALL]}
