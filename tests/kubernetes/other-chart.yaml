@@ -16,7 +16,8 @@ spec:
   containers:
     - name: redis
       image: IMAGE
-      command: [redis-server, --dir, /data, --appendonly, "yes"]
+      # With a dump.rdb beside the AOF, the hive would wait until a person has chosen between them.
+      command: [redis-server, --dir, /data, --appendonly, "yes", --save, ""]
       securityContext:
         runAsNonRoot: true
         allowPrivilegeEscalation: false

@@ -6,6 +6,7 @@ import threading
 import time
 
 import redis
+
 import rq
 from rq_jobs import record_number
 
