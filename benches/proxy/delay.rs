@@ -14,8 +14,8 @@ use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::network::node_ip;
 use hive_test_support::files::{repo_root, temp_dir};
-use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
+use hive_test_support::servers::server_path;
 use hive_test_support::wait;
 
 use crate::durable::{AccessPath, BASELINE, Load, STARTUP_TIMEOUT, is_ready_master, measure_paths};
@@ -45,7 +45,7 @@ pub fn measure(setup: &Setup, rounds: usize, duration: Duration) -> io::Result<R
     }
     let mut sidecar_args = setup.hive_args.clone();
     sidecar_args.push(format!("--proxy-threads={}", setup.threads));
-    let server = redis_binary().map_err(io::Error::other)?;
+    let server = server_path("hive").map_err(io::Error::other)?;
     let settings = HiveSettings {
         server,
         sidecar_args,

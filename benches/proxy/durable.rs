@@ -37,8 +37,8 @@ use std::time::Duration;
 
 use hive_local::nodes::{LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT};
 use hive_local::process::ChildProcess;
-use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
+use hive_test_support::servers::server_path;
 use hive_test_support::wait;
 
 use crate::bare_durable::{CONFIRM_FLAG, RELAY_FLAG};
@@ -202,7 +202,7 @@ struct RunningHive {
 impl RunningHive {
     /// Starts the nodes, and waits until the master has both replicas.
     fn start(binary: &Path, flags: &[&str], setup: &Setup) -> io::Result<RunningHive> {
-        let server = redis_binary().map_err(io::Error::other)?;
+        let server = server_path("hive").map_err(io::Error::other)?;
         let mut options = LocalHiveOptions::new(binary.to_owned(), server);
         options.sidecar_args = setup.hive_args.clone();
         options.sidecar_args.extend(MEMBER_FLAGS.iter().chain(flags).map(|it| (*it).to_owned()));

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use hive_local::nodes::{LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT};
 use hive_local::process::ChildProcess;
-use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
+use hive_test_support::servers::server_path;
 use hive_test_support::wait;
 
 use crate::bare;
@@ -86,7 +86,7 @@ impl System {
     pub fn start_hive(name: &str, args: &[String], setup: &Setup) -> io::Result<System> {
         let exe = args.first().filter(|arg| !arg.is_empty());
         let exe = exe.map_or_else(|| setup.binary.clone(), PathBuf::from);
-        let server = redis_binary().map_err(io::Error::other)?;
+        let server = server_path("hive").map_err(io::Error::other)?;
         let mut options = LocalHiveOptions::new(exe, server);
         options.sidecar_args = setup.hive_args.clone();
         options.sidecar_args.extend(args.iter().skip(1).cloned());

@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use hive_local::nodes::NodePart;
 use hive_test_support::hive::{HiveOptions, TestHive};
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::send;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 
 use crate::support::exchange::{Exchange, SMALL_VALUE_BYTES};
@@ -54,7 +54,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Servers that tests/servers installs; only `restart` uses more than the first
-    #[arg(long, value_delimiter = ',', default_value = "redis-8.8,valkey-9.1")]
+    #[arg(long, value_delimiter = ',', default_value = "hive,cluster")]
     servers: Vec<String>,
     /// Duration of each measurement of throughput
     #[arg(long, default_value_t = 1.0)]

@@ -17,7 +17,7 @@
 //! - `HIVE_BIN=/path/to/redis-hive`: another program than the one that was built with this test.
 //! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, which otherwise
 //!   alternate.
-//! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in `PATH`.
+//! - `HIVE_TEST_REDIS_SERVER=NAME`: another server than the chart's.
 
 mod confirmed_writes;
 mod crashes;
@@ -46,7 +46,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::network;
-use hive_test_support::prerequisites::{redis_binary, skip_unless_ci};
+use hive_test_support::prerequisites::skip;
+use hive_test_support::servers::server_path;
 use runner::Runner;
 use summary::RunSummary;
 
@@ -77,8 +78,8 @@ fn main() -> ExitCode {
 
 /// Runs all jobs, several at a time, and adds up their summaries.
 fn run_all() -> ExitCode {
-    let ready = redis_binary().and_then(|server| network::find_launcher().map(|_| server));
-    let Ok(server) = ready.map_err(skip_unless_ci) else { return ExitCode::SUCCESS };
+    let ready = server_path("hive").and_then(|server| network::find_launcher().map(|_| server));
+    let Ok(server) = ready.map_err(skip) else { return ExitCode::SUCCESS };
     let env_seed = plan::env_number("HIVE_CHAOS_SEED");
     let clock = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seed = env_seed.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));

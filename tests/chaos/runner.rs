@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hive_test_support::chaos::hive::{HiveSettings, VolumeSettings};
 use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::servers::{major_version, server_names, server_path};
 use hive_test_support::settings::forced_pool_mode;
 
 use crate::pairs::table::{Mode, WayIn};
@@ -164,15 +165,17 @@ impl<'a> Runner<'a> {
         sidecar_args.push(format!("--drain-timeout={DRAIN_TIMEOUT}"));
         sidecar_args.push(format!("--secret-file={}", secret.display()));
         sidecar_args.extend(spec.rescues.then(|| format!("--rescue-dir={}", rescue_dir.display())));
+        let tls = spec.way_in == Some(WayIn::Tls);
+        let lacks_tls = tls && server_names("hive").iter().any(|name| self.server.ends_with(name));
         let settings = HiveSettings {
-            server: self.server.clone(),
+            server: if lacks_tls { server_path("tls")? } else { self.server.clone() },
             sidecar_args,
             uses_shared_pool: match spec.way_in {
                 None => node_uses_shared_pool,
                 Some(WayIn::Shared) => |_| true,
                 Some(_) => |_| false,
             },
-            tls: spec.way_in == Some(WayIn::Tls),
+            tls,
             volumes: spec.volumes,
         };
         let flags =
@@ -184,8 +187,7 @@ impl<'a> Runner<'a> {
 
     /// Whether the server is too old for volumes.
     pub fn has_redis_6(&self) -> bool {
-        let version = std::process::Command::new(&self.server).arg("--version").output();
-        version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(" v=6."))
+        major_version(&self.server) == 6
     }
 
     /// Whether `HIVE_CHAOS_ONLY` selects this step.

@@ -16,7 +16,7 @@ use hive_status::problem::Code;
 use hive_test_support::chaos::hive::VolumeSettings;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::{network, now_us};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use serde_json::Value;
 

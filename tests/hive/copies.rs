@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::{find_server, server_names};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{
@@ -18,57 +18,55 @@ use crate::helpers::old_server::{
 };
 use crate::helpers::servers::{open, query};
 
-/// A server of `tests/servers`, and the start of its name in messages.
-type Server = (&'static str, &'static str);
-
-/// Each Redis loads the files of those before it.
-const REDIS: [Server; 4] = [
-    ("redis-6.2", "Redis 6.2"),
-    ("redis-7.0", "Redis 7.0"),
-    ("redis-7.4", "Redis 7.4"),
-    ("redis-8.8", "Redis 8.8"),
-];
-const VALKEY_9_0: Server = ("valkey-9.0", "Valkey 9.0");
-const VALKEY_9_1: Server = ("valkey-9.1", "Valkey 9.1");
+/// A name in `tests/servers.txt`.
+type Server = &'static str;
 
 /// The table in `docs/reference/data-transfers.md`.
 fn can_load(source: Server, target: Server) -> bool {
-    let rank = |server| REDIS.iter().position(|redis| *redis == server);
-    match (rank(source), rank(target)) {
-        (Some(source), Some(target)) => source <= target,
-        (Some(source), None) => source <= 1,
-        (None, target) => target.is_none(),
+    // Redis 8.2 still writes the format of 7.4.
+    let format = |server| match server {
+        "redis-8.2" => version("redis-7.4"),
+        _ => version(server),
+    };
+    match (source.starts_with("redis"), target.starts_with("redis")) {
+        (true, true) => format(source) <= format(target),
+        (true, false) => version(source) < version("redis-7.4"),
+        (false, is_redis) => !is_redis,
     }
+}
+
+fn version(server: Server) -> Vec<u8> {
+    server.split(['-', '.']).filter_map(|part| part.parse().ok()).collect()
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn valkey_copies_hash_fields_that_expire() {
-    copy_from(VALKEY_9_1, &[VALKEY_9_1]);
+    copy_from("valkey-9.1", &["valkey-9.1"]);
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn redis_refuses_the_format_of_valkey_before_it_asks_for_a_copy() {
-    copy_from(VALKEY_9_0, &[REDIS[2]]);
+    copy_from("valkey-9.0", &["redis-7.4"]);
 }
 
 #[test]
 #[ignore = "takes minutes: a part of `tests/run matrix`"]
 fn every_server_copies_to_every_other_one() {
-    let servers = [&REDIS[..], &[VALKEY_9_0, VALKEY_9_1]].concat();
-    servers.iter().for_each(|source| copy_from(*source, &servers));
+    let servers = server_names("copies");
+    servers.iter().for_each(|source| copy_from(source, &servers));
 }
 
 fn copy_from(source: Server, targets: &[Server]) {
-    let Some(program) = find_server(source.0) else { return };
+    let Some(program) = find_server(source) else { return };
     let Some(mut first) = Hive::with_nodes(0) else { return };
     start_hive(&mut first, source, &program, &[]);
     let data = write_to_hive(&mut first, "source");
     let backup = take_backup(&first);
     for &target in targets {
-        let Some(target_program) = find_server(target.0) else { continue };
-        println!("{} to {}", source.0, target.0);
+        let Some(target_program) = find_server(target) else { continue };
+        println!("{source} to {target}");
         let mut hive = first.second_hive();
         let old = OldServer::start_program(&first, &program, OLD_HOST, debug_args(source));
         write_all_types(&mut old.connect(), "old").expect("the old server accepts writes");
@@ -85,14 +83,15 @@ fn copy_from(source: Server, targets: &[Server]) {
             assert_imported(&mut hive, target, &old);
             continue;
         }
-        for name in [source.1, target.1] {
+        for name in [source, target] {
+            let name = &name.replace("redis-", "Redis ").replace("valkey-", "Valkey ");
             wait_for_import_text(&site, 1, name);
             assert_refused(restore_command(&hive, 1, &backup, &[]), name);
             assert_refused(import_command(&hive, 1, &["start", &old.url()]), name);
         }
         assert_eq!(old.info_field("sync_full").as_deref(), Some("0"), "a copy was requested");
         // Without hash fields that expire, this Valkey can write the format of Redis 7.2.
-        if source == VALKEY_9_1 && REDIS[2..].contains(&target) {
+        if source == "valkey-9.1" && version(target) >= version("redis-7.4") {
             let mut client = old.connect();
             for command in ["SELECT 5", "DEL expiring-fields", "HPERSIST large-hash FIELDS 1 7"] {
                 query::<()>(&mut client, command).expect(command);
@@ -104,7 +103,7 @@ fn copy_from(source: Server, targets: &[Server]) {
 
 /// The digest needs `DEBUG`, which only Redis 6.2 allows by default.
 fn debug_args(server: Server) -> &'static [&'static str] {
-    if server == REDIS[0] { &[] } else { &["--enable-debug-command", "yes"] }
+    if server == "redis-6.2" { &[] } else { &["--enable-debug-command", "yes"] }
 }
 
 /// Starts two nodes, and waits for them unless they are a standby site.

@@ -14,8 +14,8 @@ use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::hive::http_code;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::{ChildGuard, exe, send_signal, stretched_limits};
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 use rustix::process::Signal;
 
@@ -260,7 +260,7 @@ fn several_dev_take_no_address_or_port_from_each_other() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn with_persistence_the_data_returns_after_all_nodes_were_killed() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis().and_then(|it| it.canonicalize().ok()) else { return };
     let Some(mut dev) = DevProcess::spawn(|port| {
         let mut dev = Command::new(exe());
         dev.args(["dev", "--persistence=aof", "--base-port", &port.to_string()]);

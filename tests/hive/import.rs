@@ -16,9 +16,10 @@ use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::prerequisites::{find_redis, find_server, skip};
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::exe;
 use hive_test_support::redis_server::info_value;
+use hive_test_support::servers::{find_redis, find_server, major_version};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use hive_test_support::{http, wait};
@@ -37,7 +38,7 @@ use crate::helpers::old_server::{
 use crate::helpers::problems::follow_advice;
 use crate::helpers::problems::wait_for_status;
 use crate::helpers::servers::{
-    SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading, supports_tls,
+    SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading,
     wait_for_loading_redis, write_keys_at_once,
 };
 use crate::helpers::switchover::switch_over_to;
@@ -370,10 +371,10 @@ fn the_documented_acl_rules_suffice_for_an_import() {
 /// The advice of each refusal is followed, and leads to the next one.
 #[test]
 fn a_server_with_tls_is_imported() {
-    let Some(mut hive) = hive_with_rescue_dir(2) else { return };
-    if !supports_tls(&hive.options().redis_server) {
-        return skip("this server was built without TLS");
-    }
+    let Some((mut hive, server)) = Hive::with_nodes(0).zip(find_server("tls")) else { return };
+    hive.options_mut().redis_server = server;
+    start_with_rescue_dir(&mut hive, 2, &[]);
+    hive.wait_until_stable();
     let authority = CertificateAuthority::new("old");
     let identity = authority.identity(&[]);
     let [ca, cert, key] = cert_file_contents(&authority.pem, &identity)
@@ -484,8 +485,7 @@ fn wait_until_copy_has(hive: &Hive, importing_host: u8, keys: &[String]) {
 fn a_managed_server_is_dumped_and_restored() {
     let Some(server) = find_redis() else { return };
     // The digest needs `DEBUG`. Redis 6 always allows it, and does not know this option.
-    let version = Command::new(server).arg("--version").output().expect("the server exists");
-    let is_redis_6 = String::from_utf8_lossy(&version.stdout).contains(" v=6.");
+    let is_redis_6 = major_version(&server) == 6;
     let debug: &[&str] = if is_redis_6 { &[] } else { &["--enable-debug-command", "yes"] };
     let Some(mut hive) = hive_with_redis_args(debug) else { return };
     let page =
@@ -877,10 +877,10 @@ fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn an_old_server_that_returns_in_a_newer_version_does_not_destroy_the_copy() {
-    let Some(newer_program) = find_server("redis-8.8") else { return };
+    let Some(newer_program) = find_server("newest") else { return };
     let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };
-    if !hive.info_field(1, "redis_version").is_some_and(|version| version.starts_with("7.0")) {
-        return skip("this needs Redis 7.0 in the hive");
+    if hive.options().redis_server == newer_program {
+        return skip("this needs an older Redis in the hive");
     }
     old.process.kill();
     let newer = OldServer::start_program(&hive, &newer_program, OLD_HOST, &[]);

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hive_redis::rdb::RdbReader;
-use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::exe;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::wait;
 
 use crate::helpers::commands::run_to_end;
@@ -83,7 +83,7 @@ fn a_dump_waits_for_its_reader_and_reports_evictions() {
 #[test]
 fn a_slow_reply_moves_an_expiry_only_without_pexpiretime() {
     const EXPIRY_MS: i64 = 4_102_444_800_000;
-    let (Some(hive), Some(binary)) = (Hive::with_nodes(0), find_server("valkey-9.1")) else {
+    let (Some(hive), Some(binary)) = (Hive::with_nodes(0), find_server("valkey")) else {
         return;
     };
     let server = RedisServer::start(&binary, &[]);
@@ -158,7 +158,7 @@ fn only_the_master_of_a_cluster_with_one_shard_is_dumped() {
 
 #[test]
 fn a_file_that_only_valkey_loads_is_announced_first() {
-    let Some(binary) = find_server("valkey-9.1") else { return };
+    let Some(binary) = find_server("valkey") else { return };
     let text = dump(RedisServer::start(&binary, &[]).addr);
     assert!(text.lines().next().is_some_and(|line| line.contains("only Valkey 9")), "{text}");
 }

@@ -9,9 +9,9 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::client::Auth;
 use hive_test_support::files::{repo_root, write_script};
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, create_dir, run_to_end, sorted_files, write_file};
@@ -112,7 +112,7 @@ fn assert_serves(hive: &mut Hive, keys: u32) {
 
 #[test]
 fn a_default_user_that_is_off_has_all_rights_only_while_redis_loads() {
-    for name in ["redis-system", "valkey-9.1"] {
+    for name in ["hive", "cluster"] {
         let Some(mut hive) = hive_with_volumes(name, &ONE_MEMBER, true) else { continue };
         let (server, password) = (hive.options().redis_server.clone(), hive.dir().join("password"));
         let login = hive.options_mut().sidecar_args.iter_mut();
@@ -142,7 +142,7 @@ fn a_default_user_that_is_off_has_all_rights_only_while_redis_loads() {
 #[ignore = "a part of `tests/run all`"]
 fn a_rewrite_and_a_second_start_do_not_hide_a_truncated_aof() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
-    let Some(mut hive) = hive_with_volumes("redis-system", &flags, false) else { return };
+    let Some(mut hive) = hive_with_volumes("hive", &flags, false) else { return };
     let server = hive.options().redis_server.clone();
     use_script(&mut hive, &server, "", "");
     start_members(&mut hive, 3);
@@ -172,7 +172,7 @@ fn a_rewrite_and_a_second_start_do_not_hide_a_truncated_aof() {
 #[ignore = "a part of `tests/run all`"]
 fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
-    let Some(mut hive) = hive_with_volumes("redis-system", &flags, true) else { return };
+    let Some(mut hive) = hive_with_volumes("hive", &flags, true) else { return };
     let set_default = |hive: &Hive, rights: &str| {
         write_file(hive, "users.acl", format!("{APP_RULE}\nuser default off {rights}\n"))
     };
@@ -206,7 +206,7 @@ fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
 /// Without the start script.
 #[test]
 fn a_new_node_refuses_a_default_user_that_cannot_replay_and_a_person_can_accept_a_loss() {
-    let Some(mut hive) = hive_with_volumes("redis-system", &ONE_MEMBER, true) else { return };
+    let Some(mut hive) = hive_with_volumes("hive", &ONE_MEMBER, true) else { return };
     let all_rights = hive.options().redis_args.clone();
     let restrict = |hive: &mut Hive| {
         let args = &mut hive.options_mut().redis_args;
@@ -244,7 +244,7 @@ fn a_new_node_refuses_a_default_user_that_cannot_replay_and_a_person_can_accept_
 
 #[test]
 fn a_node_waits_and_names_data_that_redis_does_not_load() {
-    let Some(mut hive) = hive_with_volumes("redis-system", &ONE_MEMBER, false) else { return };
+    let Some(mut hive) = hive_with_volumes("hive", &ONE_MEMBER, false) else { return };
     let server = hive.options().redis_server.clone();
     let old = RedisServer::start(&server, &["--appendonly", "yes", "--appendfilename", "shop.aof"]);
     old.query(&["MSET", "x", "1", "y", "1"]);
@@ -282,10 +282,10 @@ fn a_node_waits_and_names_data_that_redis_does_not_load() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn status_names_why_redis_cannot_load_its_aof_and_the_command_that_sets_it_aside() {
-    let Some(system) = find_server("redis-system") else { return };
+    let Some(reader) = find_redis() else { return };
     for (writer, settings, cause) in [
-        ("redis-system", "rename-command SET \"\"\n", "Unknown command 'SET'"),
-        ("redis-8.8", "", "Can't handle RDB format version"),
+        ("hive", "rename-command SET \"\"\n", "Unknown command 'SET'"),
+        ("newest", "", "Can't handle RDB format version"),
     ] {
         let Some(mut hive) = hive_with_volumes(writer, &ONE_MEMBER, false) else { continue };
         let writer = hive.options().redis_server.clone();
@@ -293,7 +293,7 @@ fn status_names_why_redis_cannot_load_its_aof_and_the_command_that_sets_it_aside
         start_members(&mut hive, 1);
         assert_serves(&mut hive, 0);
         write_transactions(&hive, 1);
-        restart_all(&mut hive, 1, |hive| use_script(hive, &system, settings, ""));
+        restart_all(&mut hive, 1, |hive| use_script(hive, &reader, settings, ""));
         wait::until("Redis ends", || !hive.node(1).unwrap().is_running(NodePart::Redis));
         hive.restart(1, NodePart::Redis);
         wait_for_problem(&hive, 1, Code::RedisCannotStart, cause);

@@ -1,6 +1,6 @@
 //! Whole hives on real Redis servers, as processes on loopback addresses.
 //!
-//! `HIVE_TEST_REDIS_SERVER` names another server than the one in `PATH`. Without a server every
+//! `HIVE_TEST_REDIS_SERVER` names another server than the chart's. Without a server every
 //! test is skipped, or fails if `CI=true`. With `HIVE_TEST_POOL_MODE=shared`, clients share
 //! connections to the master.
 //!

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
@@ -71,7 +71,7 @@ fn two_volumes_start_beside_a_redis_that_hangs() {
 /// The middle of an upgrade: the master is a Redis 8.8, and the two older servers continue its
 /// stream. Returns the hive, its confirmed keys, and its master.
 fn hive_with_newer_master() -> Option<(Hive, Vec<String>, u8)> {
-    let newer = find_server("redis-8.8")?;
+    let newer = find_server("newest")?;
     let (mut hive, mut keys, first) = hive_with_keys(&[])?;
     let [upgraded, other] = all_but(first);
     hive.kill(upgraded, NodePart::Both);
@@ -102,7 +102,7 @@ fn an_outage_in_the_middle_of_an_upgrade_erases_no_volume() {
     });
     replicas.into_iter().chain([master]).for_each(|host| hive.kill(host, NodePart::Both));
     replicas.into_iter().for_each(|host| hive.restart(host, NodePart::Both));
-    let newer = find_server("redis-8.8").expect("it has run before");
+    let newer = find_server("newest").expect("it has run before");
     let older = std::mem::replace(&mut hive.options_mut().redis_server, newer);
     hive.restart(master, NodePart::Both);
     hive.options_mut().redis_server = older;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 
@@ -64,7 +64,7 @@ fn a_value_above_the_buffer_limit_breaks_the_link_and_loses_nothing() {
 /// fork.
 #[test]
 fn a_replica_that_cannot_load_the_copy_stays_detached_while_writes_continue() {
-    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+    let (Some(newer), Some(older)) = (find_server("newest"), find_server("oldest")) else {
         return;
     };
     let Some(mut hive) = Hive::with_options(1, |options| options.redis_server = newer) else {

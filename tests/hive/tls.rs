@@ -12,7 +12,7 @@ use hive_test_support::certificates::{
 use hive_test_support::client::ClientConfig;
 use hive_test_support::files::SecretMount;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
-use hive_test_support::prerequisites::{find_redis, skip};
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::WriterGroup;
@@ -23,7 +23,7 @@ use crate::helpers::checks::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::old_server::{assert_cutover_succeeds, wait_until_following};
-use crate::helpers::servers::{open, query, query_redis, supports_tls};
+use crate::helpers::servers::{open, query, query_redis};
 use crate::helpers::switchover::switch_over;
 
 /// Starts three nodes with a certificate of this authority. Sidecars and servers read the same
@@ -39,12 +39,9 @@ fn prepare_tls_hive(
     authority: &CertificateAuthority,
     flags: &[&str],
 ) -> Option<(Hive, SecretMount)> {
-    if !supports_tls(&find_redis()?) {
-        skip("this server was built without TLS");
-        return None;
-    }
     let mount = SecretMount::new(&[("ca.pem", ""), ("cert.pem", ""), ("key.pem", "")]);
     let mut hive = Hive::with_flags(0, flags)?;
+    hive.options_mut().redis_server = find_server("tls")?;
     let identity = authority.identity(&node_ips(&hive));
     mount.swap(&cert_file_contents(&authority.pem, &identity));
     enable_tls(&mut hive, &mount, client_certificates(&authority.pem, &identity));

@@ -1,9 +1,9 @@
-//! Each mode on Valkey. The other tests use the system's Redis, unless `HIVE_TEST_REDIS_SERVER` names
+//! Each mode on Valkey. The other tests use the chart's Redis, unless `HIVE_TEST_REDIS_SERVER` names
 //! another server.
 
 use hive_local::nodes::NodePart;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT_FLAG};
@@ -12,7 +12,7 @@ use crate::helpers::switchover::switch_over;
 use crate::helpers::volumes::{DURABLE_FLAGS, kill_all, start_persistent};
 
 fn empty_hive(flags: &[&str]) -> Option<Hive> {
-    let server = find_server("valkey-9.1")?;
+    let server = find_server("valkey")?;
     Hive::with_options(0, |options| {
         options.redis_server = server;
         options.add_flags(flags);

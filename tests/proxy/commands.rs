@@ -8,8 +8,8 @@ use hive_proxy::commands;
 use hive_proxy::commands::{
     COMMAND_EFFECTS, ChannelKind, CommandEffect, DataAccess, SessionSetting, data_access,
 };
-use hive_test_support::prerequisites::{SERVER_NAMES, installed_servers};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{server_names, tested_servers};
 
 use crate::support::server_commands;
 
@@ -93,7 +93,7 @@ fn settings_and_channel_kinds_are_numbered_in_order() {
 fn every_command_of_every_server_was_reviewed() {
     let (mut unknown, mut server_command_names) = (BTreeSet::new(), BTreeSet::new());
     let mut servers = 0;
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         servers += 1;
         for (command, flags) in server_commands(&RedisServer::master(&binary)) {
             let has_entry = COMMAND_EFFECTS.iter().any(|(line, _)| *line == command);
@@ -105,7 +105,7 @@ fn every_command_of_every_server_was_reviewed() {
         }
     }
     assert!(unknown.is_empty(), "these commands are not reviewed: {unknown:#?}");
-    if servers == SERVER_NAMES.len() {
+    if servers == server_names("every").len() {
         let lines = COMMAND_EFFECTS.iter().map(|(name, _)| *name).chain(REVIEWED.lines());
         let gone: Vec<_> = lines.filter(|name| !server_command_names.contains(*name)).collect();
         assert_eq!(gone, NOT_ON_TEST_SERVERS, "entries that no server knows");

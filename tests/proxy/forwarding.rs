@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use hive_test_support::files::temp_dir;
-use hive_test_support::prerequisites::{has_program, skip_unless_ci};
+use hive_test_support::prerequisites::{has_program, skip};
 use hive_test_support::process::rerun_this_test;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
@@ -250,7 +250,7 @@ fn short_connections_use_up_no_ports() {
             unshare
         };
         if !namespace().arg("true").output().is_ok_and(|output| output.status.success()) {
-            return skip_unless_ci("this needs user namespaces, ip and sysctl");
+            return skip("this needs user namespaces, ip and sysctl");
         }
         return assert_eq!(rerun_this_test(&mut namespace()).0, Some(0));
     }

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 
 use crate::support::*;
@@ -196,7 +197,7 @@ fn without_descriptors_connected_clients_are_served() {
 /// The proxy copies a blocking command for the next master. All copies together would take 120 MB.
 #[test]
 fn the_buffers_of_all_clients_share_one_budget() {
-    let Some(binary) = hive_test_support::prerequisites::find_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     hive_test_support::process::raise_open_files();
     let server = hive_test_support::redis_server::RedisServer::master(&binary);
     let mut proxy = ChildProxy::start(&mut std::process::Command::new("env"), true);
@@ -216,7 +217,7 @@ fn the_buffers_of_all_clients_share_one_budget() {
 /// reads. All requests together would take 90 MB.
 #[test]
 fn pooled_clients_that_do_not_read_share_the_budget_too() {
-    let Some(binary) = hive_test_support::prerequisites::find_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     hive_test_support::process::raise_open_files();
     let server = hive_test_support::redis_server::RedisServer::master(&binary);
     let mut proxy = ChildProxy::sharing();

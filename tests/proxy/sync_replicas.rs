@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use hive_election::{MovePolicy, Route};
 use hive_proxy::ProxySettings;
-use hive_test_support::prerequisites::find_redis;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, on_every_server};
 use hive_test_support::wait;
 
 use crate::support::*;
@@ -52,13 +52,14 @@ fn replication_links_and_monitors_request_no_markers() {
     await_held_reply(&proxy);
 }
 
-#[test]
-fn a_write_waits_even_if_its_reply_cannot_be_told_from_others() {
-    let Some(binary) = find_redis() else { return };
-    let server = RedisServer::master(&binary);
+on_every_server!(a_write_waits_even_if_its_reply_cannot_be_told_from_others);
+
+fn a_write_waits_even_if_its_reply_cannot_be_told_from_others(binary: &std::path::Path) {
+    let server = RedisServer::master(binary);
     server.query(&["ACL", "SETUSER", "plain", "on", "nopass", "~*", "+set"]);
     for (login, requests) in [
-        ("default", "CLIENT REPLY SKIP\r\n\r\nSET a 1\r\n"),
+        // Redis 8.2 skips the reply to the first SET, and other servers that to the empty request.
+        ("default", "CLIENT REPLY SKIP\r\n\r\nSET a 1\r\nSET a 2\r\n"),
         ("default", "CLIENT REPLY SKIP\r\n*0\r\nSET a 1\r\nGET a\r\n"),
         ("default", "REPLCONF capa eof\r\nSET a 1\r\n"),
         ("plain", "CLIENT REPLY OFF\r\nSET a 1\r\n"),

@@ -8,9 +8,10 @@ use std::process::{Child, Command, Stdio};
 use hive_election::Route;
 use hive_test_support::certificates::CertFiles;
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
-use hive_test_support::prerequisites::{find_server, has_program, skip_unless_ci};
+use hive_test_support::prerequisites::{has_program, skip};
 use hive_test_support::process::combined_output;
 use hive_test_support::redis_server::{PORT, RedisServer};
+use hive_test_support::servers::find_server;
 
 use crate::support::*;
 
@@ -31,7 +32,7 @@ impl TlsRedis {
         let dir = temp_dir();
         generate_certificate(&dir);
         let files = CertFiles { ca: dir.join("cert.pem"), ..CertFiles::in_dir(&dir) };
-        let server = RedisServer::with_tls(&find_server("redis-system")?, &files.redis_flags(PORT));
+        let server = RedisServer::with_tls(&find_server("tls")?, &files.redis_flags(PORT));
         server.query(&["REPLICAOF", "NO", "ONE"]);
         Some(TlsRedis { addr: server.socket_addr(), _server: server, dir })
     }
@@ -115,7 +116,7 @@ fn redis_py_speaks_tls_through_the_proxy() {
     let dir = std::env::var_os("HIVE_PYTHON_DIR").map(PathBuf::from);
     let python = dir.unwrap_or_else(|| root.join("target/python")).join("bin/python");
     if !python.exists() {
-        return skip_unless_ci("the Python environment is missing: run tests/python");
+        return skip("the Python environment is missing: run tests/python");
     }
     let Some(redis) = TlsRedis::start() else { return };
     let proxy = proxy_on_localhost();

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use hive_election::{HexId, MovePolicy};
 use hive_proxy::ProxySettings;
-use hive_test_support::prerequisites::find_redis;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 
 use crate::support::*;

@@ -7,10 +7,11 @@ use std::net::TcpStream;
 use hive_election::{HexId, MAX_LATENESS, Master, RedisAddr, RedisRole, RedisState};
 use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
 use hive_test_support::redis_server::{RedisServer, unused_address};
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
-use crate::harness::{Driver, start_endless_script, system_redis};
+use crate::harness::{Driver, start_endless_script};
 
 /// Freezes a master, fences it, and stops watching it. Returns when the fence is in its socket.
 pub async fn freeze_and_fence(driver: &mut Driver, server: &RedisServer, to: RedisAddr) {
@@ -26,7 +27,7 @@ pub async fn freeze_and_fence(driver: &mut Driver, server: &RedisServer, to: Red
 
 #[tokio::test]
 async fn a_frozen_master_executes_its_fence_before_the_write_of_a_new_client() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (server, local) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let (mut driver, successor) = (Driver::for_addr(local.addr), unused_address());
     freeze_and_fence(&mut driver, &server, successor).await;
@@ -48,7 +49,7 @@ async fn a_frozen_master_executes_its_fence_before_the_write_of_a_new_client() {
 
 #[tokio::test]
 async fn a_fence_reaches_only_the_run_that_it_names() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (server, local) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let mut driver = Driver::for_addr(local.addr);
     let master = driver.watch(&server).await;
@@ -68,7 +69,7 @@ async fn a_fence_reaches_only_the_run_that_it_names() {
 /// before that turn, and must not send the fence then.
 #[tokio::test]
 async fn a_fence_from_before_a_suspension_can_still_be_lifted() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::witness();
     let master = driver.watch(&server).await;

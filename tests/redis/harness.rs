@@ -3,7 +3,7 @@
 //! The tasks of a driver run on the thread of the test. So they stand still during a blocking call,
 //! and `std::thread::sleep` simulates a suspended process.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{
@@ -17,7 +17,6 @@ use hive_status::problem::{Code, Problem};
 use hive_test_support::certificates::{CertFiles, SERVER_NAME};
 use hive_test_support::clock::with_stopped_clock;
 use hive_test_support::files::SecretMount;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::{PORT, RedisServer, send};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
@@ -290,10 +289,6 @@ pub async fn assert_alive_when_full(server: &RedisServer, access: RedisAccess) {
         .expect_up("the same master", |it| (it.run_id, it.role) == (run_id, RedisRole::Master))
         .await;
     driver.expect_no_problems().await;
-}
-
-pub fn system_redis() -> Option<PathBuf> {
-    find_server("redis-system")
 }
 
 pub fn master_of(server: &RedisServer) -> Master {

@@ -5,11 +5,11 @@ use hive_election::{
     Epoch, Input, RunId, StoredCopy, StoredMetadata, StoredSyncState, Target, Term,
 };
 use hive_status::problem::Code;
-use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::wait;
 
-use crate::harness::{Driver, system_redis};
+use crate::harness::Driver;
 use crate::settings::has_warning;
 
 const ONLY_EPOCH: StoredMetadata = StoredMetadata {
@@ -31,7 +31,7 @@ async fn next_metadata(driver: &mut Driver) -> (RunId, Option<StoredMetadata>) {
 
 #[tokio::test]
 async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let mut server = RedisServer::fenced(&binary);
         let mut driver = Driver::for_addr(server.addr);
         let (run_id, metadata) = next_metadata(&mut driver).await;
@@ -63,7 +63,7 @@ async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
 /// A node may announce its sync state to other nodes only after its Redis has stored that state.
 #[tokio::test]
 async fn a_stored_sync_state_is_reported_back_to_the_election() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let (run_id, metadata) = next_metadata(&mut driver).await;
@@ -82,7 +82,7 @@ async fn a_stored_sync_state_is_reported_back_to_the_election() {
 
 #[tokio::test]
 async fn a_redis_that_cannot_store_metadata_is_reported_and_still_used() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     server.query(&["ACL", "SETUSER", "default", "-config"]);
     let mut driver = Driver::for_addr(server.addr);

@@ -8,18 +8,18 @@ use hive_election::{
 use hive_redis::{BACKLOG_TIMEOUT, REPLY_TIMEOUT};
 use hive_test_support::clock::{run_ready_tasks, step_clock, with_stopped_clock};
 use hive_test_support::fake_redis::FreezingRelay;
-use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::wait;
 use redis::RedisResult;
 
-use crate::harness::{Driver, PAUSE, PROMOTE, is_up, master_of, system_redis};
+use crate::harness::{Driver, PAUSE, PROMOTE, is_up, master_of};
 
 const OTHER_RUN: RunId = HexId([9; 20]);
 
 #[tokio::test]
 async fn orders_reach_only_the_run_that_they_name() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let old_run = driver.expect_run().await;
@@ -34,7 +34,7 @@ async fn orders_reach_only_the_run_that_they_name() {
 
 #[tokio::test]
 async fn orders_reach_the_watched_master_and_no_other_run() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (mut server, successor) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let mut driver = Driver::witness();
     let (run_id, follow) = (server.replication_info().run_id, RedisOrder::Follow(successor.addr));
@@ -58,7 +58,7 @@ async fn orders_reach_the_watched_master_and_no_other_run() {
 
 #[tokio::test]
 async fn the_watched_master_is_read_on_request() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (server, mut driver) = (RedisServer::master(&binary), Driver::witness());
     driver.watch(&server).await;
     with_stopped_clock(async {
@@ -76,7 +76,7 @@ async fn the_watched_master_is_read_on_request() {
 
 #[tokio::test]
 async fn an_empty_server_is_promoted_so_that_its_writes_count() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = Driver::for_addr(server.addr);
         let run_id = driver.expect_run().await;
@@ -97,7 +97,7 @@ async fn an_empty_server_is_promoted_so_that_its_writes_count() {
 /// A master without a backlog and keys counts as empty, so its node would not become ready.
 #[tokio::test]
 async fn a_promotion_does_not_succeed_without_the_backlog_when_redis_stalls() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;
@@ -120,7 +120,7 @@ async fn a_promotion_does_not_succeed_without_the_backlog_when_redis_stalls() {
 
 #[tokio::test]
 async fn a_master_with_keys_and_no_backlog_is_detached_with_a_backlog() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     server.query(&["SET", "key", "value"]);
     let mut driver = Driver::for_addr(server.addr);
@@ -135,7 +135,7 @@ async fn a_master_with_keys_and_no_backlog_is_detached_with_a_backlog() {
 
 #[tokio::test]
 async fn an_unanswered_promotion_is_undone_whatever_order_follows() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     // A pause does not change the role, so it would leave the promotion in effect.
     for next_order in [None, Some(RedisOrder::Detach), Some(RedisOrder::PauseWrites { ms: 10 })] {
         let server = RedisServer::fenced(&binary);
@@ -159,7 +159,7 @@ async fn an_unanswered_promotion_is_undone_whatever_order_follows() {
 
 #[tokio::test]
 async fn a_promotion_of_a_master_that_is_no_longer_watched_fails_and_is_undone() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let (mut relay, mut client) = (FreezingRelay::in_front_of(&server), server.client());
     let (mut driver, master) =
@@ -185,7 +185,7 @@ async fn a_promotion_of_a_master_that_is_no_longer_watched_fails_and_is_undone()
 /// The order waits for the reply to a poll, and that reply arrives while the driver is suspended.
 #[tokio::test]
 async fn an_order_from_before_a_suspension_is_not_sent() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, local) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let mut driver = Driver::for_addr(local.addr);
     driver.expect_run().await;
@@ -227,7 +227,7 @@ fn has_blocked_client(server: &RedisServer) -> bool {
 
 #[tokio::test]
 async fn writes_are_paused_and_resumed() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = Driver::for_addr(server.addr);
         let run_id = driver.expect_run().await;
@@ -246,7 +246,7 @@ async fn writes_are_paused_and_resumed() {
 /// The error lets a proxy send the write to the next master.
 #[tokio::test]
 async fn a_blocked_write_is_refused_when_its_server_is_detached() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = Driver::for_addr(server.addr);
         let run_id = driver.expect_run().await;
@@ -261,7 +261,7 @@ async fn a_blocked_write_is_refused_when_its_server_is_detached() {
 /// A writable replica would acknowledge the write, and no other server would have it.
 #[tokio::test]
 async fn a_blocked_write_stays_blocked_at_a_writable_replica() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;

@@ -11,14 +11,14 @@ use hive_status::problem::Code;
 use hive_test_support::fake_redis::start_canned_server;
 use hive_test_support::files::temp_dir;
 use hive_test_support::markdown::documented_acl_rules;
-use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis::Value;
 
-use crate::harness::{Driver, PASSWORD, login, server_with_password, system_redis};
+use crate::harness::{Driver, PASSWORD, login, server_with_password};
 
 /// Creates the user `hive` with the [`PASSWORD`] and these rules.
 fn add_user(server: &RedisServer, rules: &[&str]) {
@@ -27,7 +27,7 @@ fn add_user(server: &RedisServer, rules: &[&str]) {
 
 #[tokio::test]
 async fn a_wrong_password_is_reported_and_the_right_one_is_used_for_replication() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = server_with_password(&binary);
     for access in [RedisAccess::none(), login(None, "wrong-password")] {
         let mut driver = Driver::with_access(server.addr, access);
@@ -61,7 +61,7 @@ async fn an_error_that_quotes_the_password_is_not_shown() {
 
 #[tokio::test]
 async fn a_user_with_few_permissions_suffices_and_refusals_are_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     add_user(&server, &["-@all", "+info", "+replicaof", "+psync", "+replconf", "+client|setname"]);
     let mut driver = Driver::with_access(server.addr, login(Some("hive"), PASSWORD));
@@ -81,7 +81,7 @@ async fn a_user_with_few_permissions_suffices_and_refusals_are_reported() {
 
 #[tokio::test]
 async fn missing_permissions_for_markers_are_reported_with_the_command_that_grants_them() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::fenced(&binary);
         assert_eq!(check_marker_rights(&redis_settings(server.addr)).await, None, "{name}");
         add_user(&server, &["+@all", "-@pubsub"]);
@@ -95,30 +95,16 @@ async fn missing_permissions_for_markers_are_reported_with_the_command_that_gran
 }
 
 #[tokio::test]
-async fn redis_6_2_needs_exactly_the_documented_permissions() {
-    assert_needs_exactly_the_documented_permissions("redis-6.2").await;
+async fn every_server_needs_exactly_the_documented_permissions() {
+    for (name, binary) in tested_servers() {
+        assert_needs_exactly_the_documented_permissions(name, &binary).await;
+    }
 }
 
-#[tokio::test]
-async fn redis_system_needs_exactly_the_documented_permissions() {
-    assert_needs_exactly_the_documented_permissions("redis-system").await;
-}
-
-#[tokio::test]
-async fn redis_8_8_needs_exactly_the_documented_permissions() {
-    assert_needs_exactly_the_documented_permissions("redis-8.8").await;
-}
-
-#[tokio::test]
-async fn valkey_9_1_needs_exactly_the_documented_permissions() {
-    assert_needs_exactly_the_documented_permissions("valkey-9.1").await;
-}
-
-async fn assert_needs_exactly_the_documented_permissions(name: &str) {
-    let Some(binary) = find_server(name) else { return };
+async fn assert_needs_exactly_the_documented_permissions(name: &str, binary: &Path) {
     let rules = documented_acl_rules();
     assert_eq!(rules[0], "-@all");
-    assert_eq!(denied_with(&binary, &rules).await, [""; 0], "{name} needs more permissions");
+    assert_eq!(denied_with(binary, &rules).await, [""; 0], "{name} needs more permissions");
     // The rules without `+` only limit the channels.
     for (rule, command) in rules.iter().filter_map(|rule| Some((rule, rule.strip_prefix('+')?))) {
         // Only the second connection of Valkey's dual-channel replication sends `SYNC`.
@@ -126,7 +112,7 @@ async fn assert_needs_exactly_the_documented_permissions(name: &str) {
             continue;
         }
         let other_rules: Vec<&str> = rules.iter().filter(|it| *it != rule).copied().collect();
-        let denied = denied_with(&binary, &other_rules).await;
+        let denied = denied_with(binary, &other_rules).await;
         // Before 7.0, the log names a denied subcommand only by its first word.
         let first_word = command.split('|').next().expect("a word");
         let is_this_command = |it: &String| {

@@ -5,11 +5,11 @@ use std::path::Path;
 use hive_election::{RedisOrder, ReplId, RunId};
 use hive_redis::client::RedisAccess;
 use hive_test_support::markdown::documented_acl_rules;
-use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::wait;
 
-use crate::harness::{Driver, PASSWORD, login, system_redis};
+use crate::harness::{Driver, PASSWORD, login};
 
 struct Node {
     server: RedisServer,
@@ -71,7 +71,7 @@ async fn pair(binary: &Path, rules: Option<&[&str]>) -> (Node, Node) {
 
 #[tokio::test]
 async fn a_replica_without_a_sidecar_does_not_copy_another_server_at_the_address_of_its_master() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         for rules in [None, Some(&[][..])] {
             let (mut master, replica) = pair(&binary, rules).await;
             drop((master.driver, replica.driver));
@@ -89,7 +89,7 @@ async fn a_replica_without_a_sidecar_does_not_copy_another_server_at_the_address
 
 #[tokio::test]
 async fn the_stream_user_moves_with_the_master_and_the_resync_stays_partial() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let (mut old, mut new) = pair(&binary, None).await;
         old.order(RedisOrder::Detach).await;
         assert_eq!(old.stream_users(), [new.server.config_get("masteruser")], "{name}");
@@ -106,7 +106,7 @@ async fn the_stream_user_moves_with_the_master_and_the_resync_stays_partial() {
 
 #[tokio::test]
 async fn the_stream_user_has_the_passwords_of_the_hive_and_returns_when_it_is_deleted() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = pair(&binary, Some(&[])).await;
     let user = replica.server.config_get("masteruser");
     let mut client = master.server.client();
@@ -129,7 +129,7 @@ async fn the_stream_user_has_the_passwords_of_the_hive_and_returns_when_it_is_de
 
 #[tokio::test]
 async fn a_hive_that_lacks_one_of_the_rights_replicates_with_the_plain_login() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     for rule in ["-acl|users", "-acl|list", "-acl|setuser", "-acl|deluser"] {
         let (master, replica) = pair(&binary, Some(&[rule])).await;
         assert_eq!(replica.server.config_get("masteruser"), "hive", "{rule}");
@@ -140,7 +140,7 @@ async fn a_hive_that_lacks_one_of_the_rights_replicates_with_the_plain_login() {
 
 #[tokio::test]
 async fn a_replica_can_follow_any_master_during_a_pause_and_after_a_clean_exit() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = pair(&binary, None).await;
     replica.driver.redis.approve_stream(replica.run_id, None);
     replica.expect_login("default").await;

@@ -11,15 +11,16 @@ use hive_status::problem::Code;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::keys::missing_keys;
-use hive_test_support::prerequisites::{find_server, skip};
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::run_command;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Reconnect, Writer, WriterOptions};
 
-use crate::harness::{Driver, find, system_redis, write_keys};
+use crate::harness::{Driver, find, write_keys};
 
 const NO_LIMIT: u64 = 1 << 30;
 
@@ -120,15 +121,9 @@ fn start_writer(server: &RedisServer) -> Writer {
 
 #[tokio::test]
 async fn a_master_is_saved_with_all_acknowledged_writes_and_a_plain_server_loads_it() {
-    for (name, diskless) in [
-        ("redis-6.2", "yes"),
-        ("redis-system", "yes"),
-        ("redis-system", "no"),
-        ("redis-8.8", "yes"),
-        ("valkey-9.1", "yes"),
-        ("valkey-9.1", "no"),
-    ] {
-        let Some(binary) = find_server(name) else { continue };
+    for ((name, binary), diskless) in
+        tested_servers().flat_map(|it| [(it.clone(), "yes"), (it, "no")])
+    {
         let (dir, server) = (temp_dir(), master_with_keys(&binary, 200));
         server.config_set("rdbcompression", "yes");
         // Only the newest formats hold fields that expire. Older servers do not know the command.
@@ -158,7 +153,7 @@ async fn a_master_is_saved_with_all_acknowledged_writes_and_a_plain_server_loads
 
 #[tokio::test]
 async fn polling_continues_during_a_save_and_a_newer_order_cancels_the_save() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (dir, server) = (temp_dir(), master_with_endless_save(&binary));
     let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
     let writer = start_writer(&server);
@@ -181,9 +176,11 @@ async fn polling_continues_during_a_save_and_a_newer_order_cancels_the_save() {
 
 #[tokio::test]
 async fn a_save_is_cancelled_after_ten_seconds_without_progress() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (dir, server) = (temp_dir(), master_with_endless_save(&binary));
     let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
+    // With this channel, a child of Redis 8 sends the data, and continues while its parent is frozen.
+    let _ = server.try_query(&["CONFIG", "SET", "repl-rdb-channel", "no"]);
     let ordered_at = Instant::now();
     let id = driver.send(Target::Local, run_id, RedisOrder::Rescue);
     wait::until_async("an unfinished file exists", async || !file_names(&dir).is_empty()).await;
@@ -208,7 +205,7 @@ async fn a_save_is_cancelled_after_ten_seconds_without_progress() {
 
 #[tokio::test]
 async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (dir, disk) = (temp_dir(), SmallDisk::new(65_536));
     let missing = dir.join("missing/too");
     let cases = [(&*missing, NO_LIMIT, "No such file"), (&*dir, 20_000, "larger")];
@@ -224,7 +221,7 @@ async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
 
 #[tokio::test]
 async fn a_replica_is_saved_with_and_without_its_link() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     replica.follow(&master);
     master.query(&["SET", "key", "value"]);
@@ -244,7 +241,7 @@ async fn a_replica_is_saved_with_and_without_its_link() {
 
 #[tokio::test]
 async fn only_the_oldest_copies_and_own_unfinished_files_are_deleted() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (dir, server) = (temp_dir(), master_with_keys(&binary, 10));
     for day in [13, 11, 12] {
         dir.write(&old_copy(day), vec![0; 100_000]);
@@ -264,7 +261,7 @@ async fn only_the_oldest_copies_and_own_unfinished_files_are_deleted() {
 #[tokio::test]
 async fn on_a_full_disk_the_oldest_copy_makes_space_for_the_newest() {
     const SIZE: u64 = 1 << 20;
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let Some(SmallDisk(dir)) = &SmallDisk::new(SIZE) else { return };
     for day in [11, 12] {
         dir.write(&old_copy(day), vec![0; 500_000]);
@@ -279,7 +276,7 @@ async fn on_a_full_disk_the_oldest_copy_makes_space_for_the_newest() {
 
 #[tokio::test]
 async fn the_watched_master_is_saved_too() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (dir, server) = (temp_dir(), master_with_keys(&binary, 1));
     let mut driver =
         Driver::start(RedisSettings { local: None, ..rescue_settings(&server, &dir, NO_LIMIT) });

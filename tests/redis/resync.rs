@@ -1,6 +1,7 @@
 //! Full syncs that fail again and again. Both sidecars report them, and the master's sidecar raises
 //! the settings that make them fail.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,13 +10,13 @@ use hive_election::{Input, RedisOrder, RedisState, ReplicationFault, Replication
 use hive_redis::{LocalRedisStatus, RedisSettings};
 use hive_status::problem::Code;
 use hive_test_support::fake_redis::MeteredRelay;
-use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::redis_server::{RedisServer, boot_flags, send};
+use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait::TIMEOUT;
 
-use crate::harness::{Driver, find, finish_load, prepare_slow_load, system_redis, write_keys};
+use crate::harness::{Driver, find, finish_load, prepare_slow_load, write_keys};
 
 fn full_syncs(server: &RedisServer) -> u32 {
     server.info_field("sync_full").parse().expect("a number")
@@ -41,26 +42,15 @@ fn assert_no_limit_raised(driver: &Driver) {
     assert!(!changed.iter().any(|it| it.contains("limit")), "{changed:?}");
 }
 
-// Redis 8 is missing here: its replicas read the stream while they load, so the limit on the output
-// buffer does not end their full sync.
-
 #[tokio::test]
-async fn redis_6_2_is_tuned_when_its_output_buffer_ends_every_full_sync() {
-    assert_small_output_buffer_is_reported_and_raised("redis-6.2").await;
+async fn a_server_is_tuned_when_its_output_buffer_ends_every_full_sync() {
+    // Replicas of Redis 8 read the stream while they load, so the limit does not end their full sync.
+    for (_, binary) in tested_servers().filter(|(name, _)| !name.starts_with("redis-8")) {
+        assert_small_output_buffer_is_reported_and_raised(binary).await;
+    }
 }
 
-#[tokio::test]
-async fn redis_system_is_tuned_when_its_output_buffer_ends_every_full_sync() {
-    assert_small_output_buffer_is_reported_and_raised("redis-system").await;
-}
-
-#[tokio::test]
-async fn valkey_9_1_is_tuned_when_its_output_buffer_ends_every_full_sync() {
-    assert_small_output_buffer_is_reported_and_raised("valkey-9.1").await;
-}
-
-async fn assert_small_output_buffer_is_reported_and_raised(name: &str) {
-    let Some(binary) = find_server(name) else { return };
+async fn assert_small_output_buffer_is_reported_and_raised(binary: PathBuf) {
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     master.config_set("rdbcompression", "no");
     master.config_set("repl-backlog-size", "16384");
@@ -139,7 +129,7 @@ fn overflow_every_full_sync(
 /// A full sync would empty this replica, and then fail.
 #[tokio::test]
 async fn a_replica_that_skips_a_write_of_a_newer_master_keeps_its_copy() {
-    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+    let (Some(newer), Some(older)) = (find_server("newest"), find_server("oldest")) else {
         return;
     };
     // As in a rolling upgrade, the older replica continues the stream of an older master.
@@ -175,7 +165,7 @@ async fn a_replica_that_skips_a_write_of_a_newer_master_keeps_its_copy() {
 
 #[tokio::test]
 async fn a_replica_that_skips_a_write_gets_one_new_replication_id_and_a_full_sync() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let flags = [&boot_flags(&binary)[..], &["--rename-command", "APPEND", "NOT-APPEND"]].concat();
     let (master, replica) = (RedisServer::master(&binary), RedisServer::start(&binary, &flags));
     master.query(&["SET", "text", "a"]);
@@ -199,7 +189,7 @@ async fn a_replica_that_skips_a_write_gets_one_new_replication_id_and_a_full_syn
 /// once.
 #[tokio::test]
 async fn an_unreadable_rdb_format_is_reported_and_the_replica_backs_off() {
-    let (Some(newer), Some(older)) = (find_server("redis-8.8"), find_server("redis-6.2")) else {
+    let (Some(newer), Some(older)) = (find_server("newest"), find_server("oldest")) else {
         return;
     };
     let (master, replica) = (RedisServer::master(&newer), RedisServer::fenced(&older));
@@ -232,7 +222,7 @@ async fn an_unreadable_rdb_format_is_reported_and_the_replica_backs_off() {
 /// key of a missing module does.
 #[tokio::test]
 async fn a_replica_that_dies_during_its_load_is_reported_and_no_limit_is_raised() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let flags = [&boot_flags(&binary)[..], &["--databases", "32"]].concat();
     let (master, mut replica) = (RedisServer::start(&binary, &flags), RedisServer::fenced(&binary));
     master.query(&["REPLICAOF", "NO", "ONE"]);
@@ -276,7 +266,7 @@ async fn a_replica_that_dies_during_its_load_is_reported_and_no_limit_is_raised(
 
 #[tokio::test]
 async fn a_full_sync_that_succeeds_is_no_problem_and_changes_nothing() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
         prepare_slow_load(&master, &replica);
         let (mut master_driver, mut driver) =
@@ -302,7 +292,7 @@ async fn a_full_sync_that_succeeds_is_no_problem_and_changes_nothing() {
 /// make the backlog so large that the master refuses writes.
 #[tokio::test]
 async fn a_raised_backlog_leaves_the_master_memory_for_its_data() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     write_keys(&master, 20, 20_000);
     let used: u64 = master.info_field("used_memory").parse().expect("a number");

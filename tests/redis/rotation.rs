@@ -11,10 +11,11 @@ use hive_status::problem::{Code, Problem};
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::files::SecretMount;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 
-use crate::harness::{Driver, find, is_up, system_redis, tls_files, tls_server};
+use crate::harness::{Driver, find, is_up, tls_files, tls_server};
 
 const PERMISSIONS: &str = "+info +replicaof +config|get +config|set +client|setname +client|list \
                            +client|pause +client|unpause +psync +replconf";
@@ -88,7 +89,7 @@ async fn expect_masterauth(server: &RedisServer, password: &str) {
 /// password stays in use until then.
 #[tokio::test]
 async fn a_password_is_changed_without_closing_a_connection() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let master = RedisServer::master(&binary);
     add_password(&master, "old-password");
     let (mount, local, mut driver) = start_with_passwords(&binary, "old-password\n").await;
@@ -134,7 +135,7 @@ async fn a_password_is_changed_without_closing_a_connection() {
 /// later line, and changes to the first line as soon as the server accepts that.
 #[tokio::test]
 async fn of_several_passwords_the_first_that_is_accepted_is_used() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (_mount, server, mut driver) =
         start_with_passwords(&binary, "new-password\nold-password\n").await;
     expect_masterauth(&server, "old-password").await;
@@ -151,7 +152,7 @@ async fn of_several_passwords_the_first_that_is_accepted_is_used() {
 
 #[tokio::test]
 async fn failing_new_connections_are_reported_until_they_work() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (_mount, server, driver) =
         start_with_passwords(&binary, "new-password\nold-password\n").await;
     expect_access_problems(&driver, &[Code::OldLoginUsed]).await;
@@ -166,7 +167,7 @@ async fn failing_new_connections_are_reported_until_they_work() {
 
 #[tokio::test]
 async fn an_invalid_file_changes_nothing_and_is_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (mount, server, mut driver) = start_with_passwords(&binary, "old-password\n").await;
     mount.swap(&[("password", "\n")]);
     let problems = expect_access_problems(&driver, &[Code::FileUnusable]).await;
@@ -188,7 +189,7 @@ async fn an_invalid_file_changes_nothing_and_is_reported() {
 /// but not the `CONFIG SET` that makes the server reload its certificates.
 #[tokio::test]
 async fn a_server_is_made_to_reload_its_certificates_once_for_each_change() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let identity = authority.identity(&[]);
     let valid = cert_file_contents(&authority.pem, &identity);
@@ -222,7 +223,7 @@ async fn a_server_is_made_to_reload_its_certificates_once_for_each_change() {
 /// new CA. The driver makes the server reload the same files.
 #[tokio::test]
 async fn certificates_are_changed_without_closing_a_connection() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let tls_access = |mount: &SecretMount| {
         let settings = AccessSettings { tls: Some(tls_files(mount)), ..AccessSettings::default() };
         RedisAccess::open(settings).expect("valid files")

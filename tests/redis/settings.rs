@@ -11,12 +11,12 @@ use hive_local::nodes::BOOT_FENCE;
 use hive_redis::{BootFenceState, LocalRedisStatus, REPLY_TIMEOUT};
 use hive_status::problem::Code;
 use hive_test_support::fake_redis::start_relay;
-use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
-use crate::harness::{Driver, master_of, system_redis};
+use crate::harness::{Driver, master_of};
 
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 
@@ -31,7 +31,7 @@ pub async fn expect_setting(server: &RedisServer, name: &str, value: &str) {
 
 #[tokio::test]
 async fn settings_are_corrected_and_missing_flags_are_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::start(&binary, &[]);
     let status = Driver::for_addr(server.addr).expect_settings_checked().await;
     assert_eq!(status.boot_fence, BootFenceState::Missing);
@@ -45,7 +45,7 @@ async fn settings_are_corrected_and_missing_flags_are_reported() {
 
 #[tokio::test]
 async fn a_server_with_the_boot_fence_needs_no_change_and_serves_stale_data_on_request() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::fenced(&binary);
         let driver = Driver::for_addr(server.addr);
         let status = driver.expect_settings_checked().await;
@@ -64,7 +64,7 @@ async fn a_server_with_the_boot_fence_needs_no_change_and_serves_stale_data_on_r
 
 #[tokio::test]
 async fn a_sidecar_that_restarts_beside_a_new_master_reports_no_missing_boot_fence() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = Driver::for_addr(server.addr);
         let run_id = driver.expect_run().await;
@@ -79,7 +79,7 @@ async fn a_sidecar_that_restarts_beside_a_new_master_reports_no_missing_boot_fen
 /// The missing flags are still reported, because the setting is wrong again after a restart.
 #[tokio::test]
 async fn the_warning_about_a_setting_ends_when_it_is_corrected() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::start(&binary, &[&BOOT_FENCE[..], &["--save", "3600 1"]].concat());
     let driver = Driver::for_addr(server.addr);
     let before = driver.expect_status("the warning", |it| has_warning(it, Code::Persistent)).await;
@@ -95,7 +95,7 @@ async fn the_warning_about_a_setting_ends_when_it_is_corrected() {
 
 #[tokio::test]
 async fn min_replicas_is_set_only_on_the_run_that_is_named() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (local, watched) = (RedisServer::master(&binary), RedisServer::master(&binary));
     let mut driver = Driver::for_addr(local.addr);
     let run_id = driver.expect_run().await;
@@ -114,7 +114,7 @@ async fn min_replicas_is_set_only_on_the_run_that_is_named() {
 
 #[tokio::test]
 async fn min_replicas_waits_for_a_silent_server_and_only_the_newest_number_is_set() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;
@@ -137,7 +137,7 @@ async fn min_replicas_waits_for_a_silent_server_and_only_the_newest_number_is_se
 /// The delay ends before the time limit of the next poll, so no poll can find the server silent.
 #[tokio::test]
 async fn a_server_that_does_not_answer_a_setting_is_reported_as_silent() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let delay_setting = |request: &mut [u8], server: &mut TcpStream| {
         if String::from_utf8_lossy(request).contains(&format!("{MIN_REPLICAS}\r\n$1\r\n4")) {
@@ -154,7 +154,7 @@ async fn a_server_that_does_not_answer_a_setting_is_reported_as_silent() {
 
 #[tokio::test]
 async fn a_server_without_config_causes_a_warning_that_names_the_command() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let flags = [&BOOT_FENCE[..], &["--rename-command", "CONFIG", "NOCONFIG"]].concat();
     let server = RedisServer::start(&binary, &flags);
     let mut driver = Driver::for_addr(server.addr);
@@ -169,7 +169,7 @@ async fn a_server_without_config_causes_a_warning_that_names_the_command() {
 
 #[tokio::test]
 async fn the_warning_about_a_refused_setting_ends_when_the_permission_is_granted() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;

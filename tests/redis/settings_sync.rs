@@ -7,11 +7,11 @@ use hive_election::{RedisOrder, RunId};
 use hive_redis::LocalRedisStatus;
 use hive_status::problem::Code;
 use hive_test_support::clock::with_stopped_clock;
-use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::wait::TIMEOUT;
 
-use crate::harness::{Driver, PAUSE, system_redis};
+use crate::harness::{Driver, PAUSE};
 use crate::settings::expect_setting;
 
 const EVENTS: &str = "notify-keyspace-events";
@@ -66,7 +66,7 @@ fn set_successors(driver: &Driver, servers: [&RedisServer; 2]) {
 
 #[tokio::test]
 async fn changed_and_reverted_settings_reach_every_successor() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let pair = Pair::start(&binary).await;
         let policy = pair.replica.config_get("maxmemory-policy");
         pair.replica.config_set("slowlog-max-len", "77");
@@ -96,7 +96,7 @@ async fn changed_and_reverted_settings_reach_every_successor() {
 /// for a slow replica cannot end the wait.
 #[tokio::test]
 async fn the_pause_of_a_switchover_waits_until_the_last_change_is_copied() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let Pair { master, replica, mut driver, run_id } = Pair::start(&binary).await;
         with_stopped_clock(async {
             for value in ["100", "110", "120"] {
@@ -111,7 +111,7 @@ async fn the_pause_of_a_switchover_waits_until_the_last_change_is_copied() {
 
 #[tokio::test]
 async fn a_redis_that_restarts_beside_its_sidecar_gets_its_changed_settings_back() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut pair = Pair::start(&binary).await;
     let events = pair.copy_events("KEA").await;
     pair.master.restart();
@@ -122,7 +122,7 @@ async fn a_redis_that_restarts_beside_its_sidecar_gets_its_changed_settings_back
 async fn a_setting_is_copied_or_reported_unless_it_concerns_replication() {
     const BUFFERS: &str = "client-output-buffer-limit";
     let mut pairs = Vec::new();
-    for binary in ["redis-6.2", "valkey-9.1"].into_iter().filter_map(find_server) {
+    for binary in ["redis-6.2", "valkey"].into_iter().filter_map(find_server) {
         let pair = Pair::start(&binary).await;
         pair.replica.config_set(BUFFERS, "replica 300000000 0 0");
         pair.master.config_set(BUFFERS, "pubsub 0 0 0");
@@ -142,7 +142,7 @@ async fn a_setting_is_copied_or_reported_unless_it_concerns_replication() {
 /// Copying users would bring back those that were removed on purpose.
 #[tokio::test]
 async fn users_and_maxmemory_are_not_copied_and_the_master_reports_the_difference() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut pair = Pair::start(&binary).await;
     pair.master.config_set("maxmemory", "1000000000");
     pair.master.query(&["ACL", "SETUSER", "bob", "on", "nopass", "+get"]);

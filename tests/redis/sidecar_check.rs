@@ -6,10 +6,11 @@ use std::time::Duration;
 use hive_election::{Input, NodeId, RedisAddr, RedisState, RunId};
 use hive_redis::RedisSettings;
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::servers::find_redis;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 
-use crate::harness::{Driver, is_up, system_redis};
+use crate::harness::{Driver, is_up};
 
 fn node(port: u16) -> NodeId {
     NodeId::new([10, 0, 0, 1].into(), port)
@@ -29,7 +30,7 @@ async fn check_sidecar(driver: &mut Driver, master: RedisAddr, node: NodeId) -> 
 
 #[tokio::test]
 async fn a_master_shows_whether_it_has_a_sidecar() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (server, mut driver) = (RedisServer::master(&binary), Driver::witness());
     let run_id = driver.watch(&server).await.run_id;
     let settings =
@@ -54,7 +55,7 @@ async fn a_master_shows_whether_it_has_a_sidecar() {
 
 #[tokio::test]
 async fn a_client_list_of_several_megabytes_is_read_to_its_end() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let named_client = |name: &str| {
         let mut client = server.client();
@@ -73,7 +74,7 @@ async fn a_client_list_of_several_megabytes_is_read_to_its_end() {
 
 #[tokio::test]
 async fn nothing_is_reported_about_a_master_that_is_silent_or_not_watched() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (server, mut driver) = (RedisServer::master(&binary), Driver::witness());
     driver.watch(&server).await;
     server.freeze();

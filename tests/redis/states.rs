@@ -13,14 +13,14 @@ use hive_test_support::clock::{run_ready_tasks, with_stopped_clock};
 use hive_test_support::fake_redis::{
     MeteredRelay, start_canned_server, start_refusing_server, start_scripted_server,
 };
-use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::redis_server::{RedisServer, unused_address};
+use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 
 use crate::harness::{
     Driver, PASSWORD, PROMOTE, assert_alive_when_full, find, finish_load, is_up, login, master_of,
-    prepare_slow_load, server_with_password, start_endless_script, system_redis,
+    prepare_slow_load, server_with_password, start_endless_script,
 };
 
 const HTTP_ERROR: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\r\n";
@@ -31,14 +31,14 @@ const NO_HEARTBEAT: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn a_death_is_reported_at_once_and_a_restart_as_another_run() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut server = RedisServer::fenced(&binary);
     Driver::for_addr(server.addr).assert_restart_detected(&mut server).await;
 }
 
 #[tokio::test]
 async fn a_role_that_was_changed_by_hand_is_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     driver.expect_up("a detached replica", ReplicationInfo::is_detached).await;
@@ -48,7 +48,7 @@ async fn a_role_that_was_changed_by_hand_is_reported() {
 
 #[tokio::test]
 async fn a_load_a_link_and_its_loss_are_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (mut master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     prepare_slow_load(&master, &replica);
     let keys = master.replication_info().keys;
@@ -71,7 +71,7 @@ async fn a_load_a_link_and_its_loss_are_reported() {
 
 #[tokio::test]
 async fn the_progress_of_a_full_sync_is_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     prepare_slow_load(&master, &replica);
     let relay = MeteredRelay::in_front_of(&master);
@@ -99,7 +99,7 @@ async fn the_progress_of_a_full_sync_is_reported() {
 /// Clients may be waiting for the replicas of a new master.
 #[tokio::test]
 async fn a_link_to_a_new_master_is_reported_before_the_next_heartbeat() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let mut driver =
         Driver::start(RedisSettings { heartbeat: NO_HEARTBEAT, ..redis_settings(replica.addr) });
@@ -111,7 +111,7 @@ async fn a_link_to_a_new_master_is_reported_before_the_next_heartbeat() {
 
 #[tokio::test]
 async fn a_frozen_server_is_silent_and_not_gone() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;
@@ -130,7 +130,7 @@ async fn a_frozen_server_is_silent_and_not_gone() {
 
 #[tokio::test]
 async fn a_server_in_a_script_is_busy_and_gets_the_newest_order_afterwards() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::for_addr(server.addr);
     let run_id = driver.expect_run().await;
@@ -148,7 +148,7 @@ async fn a_server_in_a_script_is_busy_and_gets_the_newest_order_afterwards() {
 
 #[tokio::test]
 async fn killed_connections_are_not_taken_for_a_death() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = Driver::for_addr(server.addr);
     driver.watch(&server).await;
@@ -174,13 +174,13 @@ async fn killed_connections_are_not_taken_for_a_death() {
 
 #[tokio::test]
 async fn a_full_redis_is_never_taken_for_dead() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     assert_alive_when_full(&RedisServer::fenced(&binary), RedisAccess::none()).await;
 }
 
 #[tokio::test]
 async fn a_full_redis_with_a_password_is_never_taken_for_dead() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     assert_alive_when_full(&server_with_password(&binary), login(None, PASSWORD)).await;
 }
 
@@ -216,7 +216,7 @@ async fn the_first_error_on_a_connection_decides_the_state_and_the_problem() {
 
 #[tokio::test]
 async fn a_server_that_is_no_usable_redis_is_reported_with_a_reason() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let cluster_node = RedisServer::start(&binary, &["--cluster-enabled", "yes", "--save", ""]);
     for (addr, code) in [
         (cluster_node.addr, Code::RedisCluster),
@@ -248,7 +248,7 @@ async fn assert_ten_polls_succeed(settings: RedisSettings, prepare: impl FnOnce(
 
 #[tokio::test]
 async fn most_polls_ask_only_for_the_sections_that_are_needed() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         let server = RedisServer::fenced(&binary);
         let log_all_commands = || server.config_set("slowlog-log-slower-than", "0");
         assert_ten_polls_succeed(redis_settings(server.addr), log_all_commands).await;
@@ -311,7 +311,7 @@ async fn count_connections(server: &RedisServer, action: impl Future<Output = ()
 
 #[tokio::test]
 async fn a_master_is_watched_through_its_death_and_restart() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mut server = RedisServer::master(&binary);
     let mut driver = Driver::witness();
     let master = driver.watch(&server).await;
@@ -332,7 +332,7 @@ async fn a_master_is_watched_through_its_death_and_restart() {
 
 #[tokio::test]
 async fn a_probe_reports_what_is_at_an_address() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (local, locked) = (RedisServer::fenced(&binary), server_with_password(&binary));
     let watched = RedisServer::master(&binary);
     let mut driver = Driver::for_addr(local.addr);
@@ -348,7 +348,7 @@ async fn a_probe_reports_what_is_at_an_address() {
 
 #[tokio::test]
 async fn a_probe_of_a_frozen_server_ends_after_the_election_timeout() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let (watched, other) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let election_timeout = Duration::from_millis(250);
     let mut driver = Driver::start(RedisSettings {
@@ -374,7 +374,7 @@ async fn a_probe_of_a_frozen_server_ends_after_the_election_timeout() {
 /// A failover changes the watched master while a probe waits for the old one.
 #[tokio::test]
 async fn a_probe_gets_its_result_although_its_server_is_no_longer_watched() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::start(RedisSettings {
         local: None,
@@ -392,7 +392,7 @@ async fn a_probe_gets_its_result_although_its_server_is_no_longer_watched() {
 
 #[tokio::test]
 async fn a_witness_watches_and_probes_but_reports_no_local_redis() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let server = RedisServer::master(&binary);
     let mut driver = Driver::witness();
     driver.redis.serve_stale();

@@ -13,12 +13,13 @@ use hive_test_support::certificates::{
 };
 use hive_test_support::files::{SecretMount, temp_dir};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::find_server;
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
 use crate::fences::freeze_and_fence;
-use crate::harness::{Driver, assert_alive_when_full, system_redis, tls_files, tls_server};
+use crate::harness::{Driver, assert_alive_when_full, tls_files, tls_server};
 
 fn mount(ca: &str, identity: &Identity) -> SecretMount {
     SecretMount::new(&cert_file_contents(ca, identity))
@@ -63,7 +64,7 @@ fn self_signed(is_ca: bool) -> Identity {
 
 #[tokio::test]
 async fn orders_probes_replication_and_rescues_use_tls() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let (local, files) = server_with_files(&binary);
     let (master, rescue_dir) = (tls_server(&binary, &files), temp_dir());
     master.config_set("tls-replication", "yes");
@@ -95,7 +96,7 @@ async fn orders_probes_replication_and_rescues_use_tls() {
 
 #[tokio::test]
 async fn death_and_silence_are_reported_as_without_tls() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let (mut server, files) = server_with_files(&binary);
     let mut driver = Driver::start(RedisSettings {
         access: access(tls_files(&files)),
@@ -115,14 +116,14 @@ async fn death_and_silence_are_reported_as_without_tls() {
 /// Such a server closes a new connection before the handshake, without an error.
 #[tokio::test]
 async fn a_full_redis_is_never_taken_for_dead() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let (server, files) = server_with_files(&binary);
     assert_alive_when_full(&server, access(tls_files(&files))).await;
 }
 
 #[tokio::test]
 async fn a_frozen_master_executes_its_fence_when_it_wakes_up() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let (local, files) = server_with_files(&binary);
     let master = tls_server(&binary, &files);
     master.query(&["REPLICAOF", "NO", "ONE"]);
@@ -137,7 +138,7 @@ async fn a_frozen_master_executes_its_fence_when_it_wakes_up() {
 
 #[tokio::test]
 async fn a_failed_handshake_makes_the_server_unusable_and_is_explained() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let (ca, other_ca) = (CertificateAuthority::new("test"), CertificateAuthority::new("other"));
     let identity = ca.identity(&[]);
     let (valid, wrong_ca) = (mount(&ca.pem, &identity), mount(&other_ca.pem, &identity));
@@ -165,7 +166,7 @@ async fn a_failed_handshake_makes_the_server_unusable_and_is_explained() {
 /// Redis and its sidecar share their files, so advice to use the same CA would be of no use.
 #[tokio::test]
 async fn what_a_shared_certificate_lacks_is_named() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let root = CertificateAuthority::new("root");
     let intermediate = root.intermediate("intermediate");
     let only_for = |purpose| {
@@ -192,7 +193,7 @@ async fn what_a_shared_certificate_lacks_is_named() {
 /// `openssl req -x509` makes such a certificate, and `redis-cli --cacert` accepts it.
 #[tokio::test]
 async fn a_self_signed_certificate_in_the_ca_file_is_trusted_without_a_name() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     for is_ca in [true, false] {
         let identity = self_signed(is_ca);
         let files = mount(&identity.cert, &identity);
@@ -208,7 +209,7 @@ async fn a_self_signed_certificate_in_the_ca_file_is_trusted_without_a_name() {
 /// certificate to the CA file.
 #[tokio::test]
 async fn certificates_without_a_usable_name_are_explained() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let client = authority.identity(&[]);
     for (is_ca, reason) in [(false, "no name (subjectAltName)"), (true, "certificate of a CA")] {
@@ -225,7 +226,7 @@ async fn certificates_without_a_usable_name_are_explained() {
 
 #[tokio::test]
 async fn a_certificate_with_the_address_of_the_server_needs_no_name() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let files = mount(&authority.pem, &authority.identity(&[]));
     let server = tls_server(&binary, &files);
@@ -237,7 +238,7 @@ async fn a_certificate_with_the_address_of_the_server_needs_no_name() {
 
 #[tokio::test]
 async fn expiring_certificates_are_reported() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let files = mount(&authority.pem, &authority.identity_valid_for(&[], 5));
     let server = tls_server(&binary, &files);

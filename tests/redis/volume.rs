@@ -13,9 +13,9 @@ use hive_redis::RedisSettings;
 use hive_status::problem::Code;
 use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::{find_server, installed_servers};
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server, servers_with_volumes};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use rustix::process::{Pid, Signal, kill_process};
@@ -118,10 +118,6 @@ fn record(offset: u64) -> Record {
     }
 }
 
-fn servers_with_volumes() -> impl Iterator<Item = (&'static str, PathBuf)> {
-    installed_servers().filter(|(name, _)| *name != "redis-6.2")
-}
-
 /// Lets the running save or rewrite of this server fail.
 fn kill_children(server: &RedisServer) {
     let pid = server.info_field("process_id");
@@ -168,7 +164,7 @@ async fn a_record_outlives_its_redis_and_a_rewrite_but_not_a_shorter_aof() {
 #[tokio::test]
 async fn nothing_is_recorded_until_the_rewrite_after_a_full_sync_has_succeeded() {
     // Valkey takes the file of the full sync as its AOF, and needs no rewrite.
-    for name in ["redis-system", "redis-8.8"] {
+    for name in ["redis-7.0", "hive"] {
         let Some(binary) = find_server(name) else { continue };
         let (mut node, master) = (Node::recorded(&binary).await, RedisServer::master(&binary));
         master.query(&["SET", "other", "1"]);
@@ -271,7 +267,7 @@ async fn a_rewrite_that_waits_for_a_save_delays_the_record_only_if_the_files_lac
 
 #[tokio::test]
 async fn an_order_for_an_earlier_process_does_nothing_and_an_erased_record_stays_away() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis() else { return };
     let mut node = Node::recorded(&binary).await;
     let earlier = node.run_id;
     node.restart_after(|_| {}).await;
@@ -291,7 +287,7 @@ async fn an_order_for_an_earlier_process_does_nothing_and_an_erased_record_stays
 /// Such a node would rank as empty, and an older disk could win.
 #[tokio::test]
 async fn a_redis_is_not_used_while_its_record_cannot_be_read() {
-    let (Some(binary), Some(old)) = (find_server("redis-system"), find_server("redis-6.2")) else {
+    let (Some(binary), Some(old)) = (find_redis(), find_server("redis-6.2")) else {
         return;
     };
     let (mut node, elsewhere) = (Node::recorded(&binary).await, temp_dir());
@@ -323,7 +319,7 @@ async fn a_redis_is_not_used_while_its_record_cannot_be_read() {
 
 #[tokio::test]
 async fn every_setting_that_voids_the_promise_is_reported() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis() else { return };
     let settings = "--appendonly yes --appendfsync no --no-appendfsync-on-rewrite yes \
                     --replica-ignore-maxmemory no";
     let flags: Vec<&str> = BOOT_FENCE.into_iter().chain(settings.split(' ')).collect();
@@ -339,7 +335,7 @@ async fn every_setting_that_voids_the_promise_is_reported() {
 
 #[tokio::test]
 async fn the_manual_makes_an_rdb_file_of_a_rescued_aof() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis() else { return };
     let mut node = Node::recorded(&binary).await;
     for _ in 0..2 {
         node.restart_after(|_| {}).await;
@@ -355,7 +351,8 @@ async fn the_manual_makes_an_rdb_file_of_a_rescued_aof() {
     let page = page.expect("the page exists");
     let blocks = code_blocks(&page);
     let block = blocks.iter().find(|block| block.text.contains("SAVE")).expect("a block");
-    let script = format!("cp -r '{rescued}' rescued\n{}\nwait", block.text);
+    let bin = binary.canonicalize().expect("a program").with_file_name("").display().to_string();
+    let script = format!("PATH='{bin}':$PATH\ncp -r '{rescued}' rescued\n{}\nwait", block.text);
     run_for_stdout(Command::new("bash").args(["-euc", &script]).current_dir(&dir), b"");
     let restored = RedisServer::start(&binary, &["--dir", &dir.join("rescued").to_string_lossy()]);
     wait::until("the file has the key", || {

@@ -17,12 +17,13 @@ use hive_status::problem::Code;
 use hive_test_support::chaos::disk::Disk;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::node_logs::check_logs;
-use hive_test_support::prerequisites::{find_server, skip};
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{
     combined_output, exe, rerun_this_test, run_command, run_for_stdout, stretched_limits,
 };
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::{find_server, major_version};
 use hive_test_support::writer::{Writer, WriterOptions};
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult, Value};
@@ -48,11 +49,10 @@ pub fn options(env: &[&str]) -> Option<LocalClusterOptions> {
 
 /// Like [`options`], for the search and the benches.
 pub fn options_with_default_limits(env: &[&str]) -> Option<LocalClusterOptions> {
-    let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
     let nodes_per_shard = variable("HIVE_SHARDING_NODES", 2) as u8;
     Some(LocalClusterOptions {
         exe: exe(),
-        redis_server: server.or_else(|| find_server("valkey-9.1"))?,
+        redis_server: find_server("cluster")?,
         nodes_per_shard,
         addresses: nodes_per_shard * 4,
         redis_conf: String::new(),
@@ -514,10 +514,10 @@ impl Cluster {
         std::fs::read_to_string(self.nodes[node].dir.join(name)).unwrap_or_default()
     }
 
-    /// Of the servers of the tests, only Redis 7 cannot move slots.
+    /// Of the servers of the tests, only Redis 7 and 8.2 cannot move slots.
     pub fn can_resize(&self) -> bool {
-        let mut server = Command::new(&self.options.redis_server);
-        !run_for_stdout(server.arg("--version"), b"").contains(" v=7.")
+        !self.options.redis_server.ends_with("redis-8.2")
+            && major_version(&self.options.redis_server) > 7
     }
 }
 

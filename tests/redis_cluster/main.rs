@@ -4,7 +4,7 @@
 //!
 //! | variable | |
 //! |---|---|
-//! | `HIVE_TEST_REDIS_SERVER` | the server, instead of Valkey 9.1 |
+//! | `HIVE_TEST_REDIS_SERVER` | the server, instead of the chart's |
 //! | `HIVE_SHARDING_NODES` | the nodes of each shard, instead of 2 |
 //! | `HIVE_SHARDING_SEEDS`, `HIVE_SHARDING_SEED` | how many runs of the model, and the first seed |
 //! | `HIVE_SHARDING_FAILURES` | after how many failed seeds a test of the model ends, instead of 3 |

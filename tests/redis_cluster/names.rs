@@ -9,8 +9,8 @@ use std::time::Duration;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
 use hive_test_support::client::ClientConfig;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::send;
+use hive_test_support::servers::find_server;
 use hive_test_support::{http, wait};
 use redis::Value;
 
@@ -122,7 +122,7 @@ fn names_come_and_go_in_rollouts_and_no_redirect_lacks_a_host() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn names_come_and_go_on_redis_8_with_volumes() {
-    let Some((options, redis_server)) = options(&[NO_TTL, VOLUMES]).zip(find_server("redis-8.8"))
+    let Some((options, redis_server)) = options(&[NO_TTL, VOLUMES]).zip(find_server("newest"))
     else {
         return;
     };
@@ -133,7 +133,7 @@ fn names_come_and_go_on_redis_8_with_volumes() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn valkey_fails_over_and_resizes_with_one_name_and_a_port_for_each_node() {
-    let Some((options, redis_server)) = options(&[NO_TTL]).zip(find_server("valkey-9.1")) else {
+    let Some((options, redis_server)) = options(&[NO_TTL]).zip(find_server("valkey")) else {
         return;
     };
     let mut cluster = Cluster::new(LocalClusterOptions { redis_server, ..options });

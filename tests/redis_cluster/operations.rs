@@ -11,9 +11,9 @@ use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::client::ClientConfig;
 use hive_test_support::files::temp_dir;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::{ChildGuard, exe, stretched_limits};
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::find_server;
 use hive_test_support::{http, wait};
 
 use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options, state_of};
@@ -66,7 +66,7 @@ fn a_cluster_grows_and_replaces_a_master_under_load_and_shows_its_state() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_cluster_of_redis_8_grows_and_replaces_a_master_too() {
-    let Some((options, redis_server)) = options(&[]).zip(find_server("redis-8.8")) else { return };
+    let Some((options, redis_server)) = options(&[]).zip(find_server("newest")) else { return };
     assert_grows_and_replaces_a_master(LocalClusterOptions { redis_server, ..options });
 }
 

@@ -13,9 +13,10 @@ use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::dns::{FakeDns, Zone};
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::{find_server, skip};
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{ChildGuard, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterOptions};
 use redis::Value;
@@ -345,7 +346,7 @@ fn a_plain_cluster_of_redis_7_moves_in() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_plain_cluster_of_redis_8_moves_into_redis_8() {
-    let Some((options, old)) = options(&[VOLUMES]).zip(find_server("redis-8.8")) else { return };
+    let Some((options, old)) = options(&[VOLUMES]).zip(find_server("newest")) else { return };
     assert_moves_in(&old.clone(), LocalClusterOptions { redis_server: old, ..options });
 }
 

@@ -8,7 +8,7 @@ use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::files::temp_dir;
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::ConnectionLike;
 
@@ -68,8 +68,7 @@ fn with_writes(cluster: &mut Cluster, node: usize, keys: &[String], during: impl
 #[test]
 #[ignore = "a part of `tests/run all`"]
 pub fn status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left() {
-    let Some((options, redis_server)) =
-        options_with_default_limits(&[]).zip(find_server("valkey-9.1"))
+    let Some((options, redis_server)) = options_with_default_limits(&[]).zip(find_server("valkey"))
     else {
         return;
     };

@@ -7,9 +7,9 @@ use hive_cluster::slots::{SLOT_COUNT, layout};
 use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::Connection;
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::files::{TempDir, temp_dir};
-use crate::prerequisites::skip_unless_ci;
+use crate::prerequisites::skip;
 use crate::process::ChildGuard;
 use crate::wait;
 use crate::wait::TIMEOUT;
@@ -207,7 +207,7 @@ fn find_browser() -> Option<PathBuf> {
         std::env::split_paths(&path).flat_map(|dir| BROWSER_NAMES.map(|name| dir.join(name)));
     let found = candidates.into_iter().find(|file| file.is_file());
     if found.is_none() {
-        skip_unless_ci("there is no browser: run deploy/local/install browser");
+        skip("there is no browser: run deploy/local/install browser");
     }
     found
 }

@@ -6,7 +6,7 @@
 //!   [`agreement`] and [`node_logs`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
-//! - Single servers: [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
+//! - Single servers: [`servers`], [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
 //! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
@@ -39,6 +39,7 @@ pub mod redis_server;
 pub mod releases;
 pub mod resp_reference;
 pub mod rng;
+pub mod servers;
 pub mod settings;
 pub mod wait;
 pub mod writer;

@@ -32,31 +32,6 @@ pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
     flags
 }
 
-/// Makes a test of each function for each server. The functions take the path of the server's
-/// binary.
-#[macro_export]
-macro_rules! on_every_server {
-    ($($test:ident),* $(,)?) => {
-        $crate::on_every_server!(@server redis_6_2, "redis-6.2", $($test),*);
-        $crate::on_every_server!(@server redis_system, "redis-system", $($test),*);
-        $crate::on_every_server!(@server redis_8_8, "redis-8.8", $($test),*);
-        $crate::on_every_server!(@server valkey_9_1, "valkey-9.1", $($test),*);
-    };
-    (@server $module:ident, $name:literal, $($test:ident),*) => {
-        mod $module {
-            $(
-                #[test]
-                fn $test() {
-                    if let Some(binary) = $crate::prerequisites::find_server($name) {
-                        super::$test(&binary);
-                    }
-                }
-            )*
-        }
-    };
-}
-pub use on_every_server;
-
 /// A running server. Dropping it kills the process and removes its directory.
 pub struct RedisServer {
     binary: PathBuf,

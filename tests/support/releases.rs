@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::files::repo_root;
-use crate::prerequisites::skip_unless_ci;
+use crate::prerequisites::skip;
 use crate::process::built_exe;
 
 /// The default of `tests/released`.
@@ -29,7 +29,7 @@ pub fn find_release(commit: &str) -> Option<PathBuf> {
     if program.is_file() {
         return Some(program);
     }
-    skip_unless_ci(format!("a released version is missing: run tests/released {commit}"));
+    skip(format!("a released version is missing: run tests/released {commit}"));
     None
 }
 

@@ -12,8 +12,8 @@ pub mod table;
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::hive::VolumeSettings;
 use hive_test_support::chaos::network::Ports;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::find_server;
 
 use crate::durable::RANDOM_COVERED_STEP;
 use crate::runner::{HiveSpec, Runner, SLOW_LOAD};

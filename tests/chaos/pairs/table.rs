@@ -96,12 +96,12 @@ column!(
 );
 
 column!(
-    /// The names are those of `tests/servers`.
+    /// The names are roles in `tests/servers.txt`.
     Server {
-        System = "redis-system",
-        Redis6 = "redis-6.2",
-        Redis8 = "redis-8.8",
-        Valkey = "valkey-9.1",
+        Hive = "hive",
+        Oldest = "oldest",
+        Newest = "newest",
+        Cluster = "cluster",
     }
 );
 
@@ -184,7 +184,7 @@ fn all_combinations() -> Vec<Row> {
     }
     rows.retain(|row| is_possible(row.mode, row.operation, row.fault));
     // Volumes need Redis 7.0.
-    rows.retain(|row| !row.mode.has_volumes() || row.server != Server::Redis6);
+    rows.retain(|row| !row.mode.has_volumes() || row.server != Server::Oldest);
     rows
 }
 

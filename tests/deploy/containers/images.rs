@@ -8,6 +8,7 @@ use std::process::Command;
 
 use hive_test_support::files::repo_root;
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::servers::server_path;
 
 use super::podman::ContainerEngine;
 
@@ -55,13 +56,13 @@ pub fn build_hive_image(engine: &ContainerEngine, name: &str, folder: &str) {
     run_for_stdout(command.arg(repo_root()), b"");
 }
 
-/// Builds a Redis image from this machine's server, a shell and the [`PROGRAMS`].
+/// Builds a Redis image from the chart's server, a shell and the [`PROGRAMS`].
 pub fn build_redis_image(engine: &ContainerEngine, name: &str) {
     let folder = engine.dir().join("redis-image");
     std::fs::create_dir_all(folder.join("data")).expect("a folder");
     // As in the official images, `/data` belongs to user 999, and so does a volume created from it.
     chown(folder.join("data"), Some(999), Some(999)).expect("the test runs as root");
-    let server = find_program("redis-server");
+    let server = server_path("hive").expect("the server of the chart");
     copy_with_libraries(&folder, &server, "redis-server");
     for program in PROGRAMS {
         copy_with_libraries(&folder, &find_program(program), program);

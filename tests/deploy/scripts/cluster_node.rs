@@ -9,11 +9,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::files::copy_dir;
-use hive_test_support::prerequisites::{find_server, find_tool};
+use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{ChildGuard, combined_output, run_for_stdout};
 use hive_test_support::promql::{CLUSTER_DASHBOARD, parse_references, queries_of};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::releases::stored_by;
+use hive_test_support::servers::find_server;
 use hive_test_support::{http, wait};
 
 use super::start_redis::{
@@ -24,7 +25,6 @@ use super::start_redis::{
 const NODES: &str = "data/nodes.conf";
 const NOTES: &str = "data/start-redis.notes";
 const RECORD: &str = "data/redis-hive.record";
-pub(super) const SERVERS: [&str; 4] = ["valkey-9.1", "redis-8.8", "redis-7.4", "redis-7.0"];
 
 fn node(server: &str) -> Option<FakeContainer> {
     Some(FakeContainer::with_volume(server)?.of(Mode::Cluster))
@@ -71,7 +71,7 @@ fn assert_refused_unchanged(container: &FakeContainer, command: &mut Command, ex
 
 #[test]
 fn transactions_return_although_the_user_default_is_off_and_the_aof_is_torn() {
-    let Some(mut container) = node("valkey-9.1") else { return };
+    let Some(mut container) = node("cluster") else { return };
     container.username = "hive";
     container.write("conf/redis.conf", "user default off\nuser app on >secret ~* +@all\n");
     container.start_as_master();
@@ -89,7 +89,7 @@ fn transactions_return_although_the_user_default_is_off_and_the_aof_is_torn() {
 
 #[test]
 fn always_in_the_settings_wins_and_the_backlog_takes_no_room_from_the_data() {
-    let Some(mut container) = node("valkey-9.1") else { return };
+    let Some(mut container) = node("cluster") else { return };
     container.username = "hive";
     let settings =
         "\u{feff}appendfsync always\r\nmaxmemory 64mb\ndir /nowhere\nuser default-ro on >x";
@@ -109,7 +109,7 @@ fn always_in_the_settings_wins_and_the_backlog_takes_no_room_from_the_data() {
 
 #[test]
 fn the_exporter_reports_what_the_dashboard_shows_and_cannot_change_the_cluster() {
-    let Some(mut container) = node("valkey-9.1") else { return };
+    let Some(mut container) = node("cluster") else { return };
     let mut command = container.command();
     command.env("REDIS_EXPORTER_LOGIN_FILE", container.dir.join("login.json"));
     container.start_command(command);
@@ -288,7 +288,7 @@ const HOSTNAME: (&str, &str) = ("HIVE_ANNOUNCE_HOSTNAME", "node-0.example.com");
 /// Redirects would name `?` if the node preferred names before all others have one.
 #[test]
 fn a_node_announces_its_name_and_port_but_still_prefers_addresses() {
-    let Some(mut container) = node("valkey-9.1") else { return };
+    let Some(mut container) = node("cluster") else { return };
     container.write("conf/redis.conf", "cluster-preferred-endpoint-type hostname");
     let mut command = container.command();
     command.envs([HOSTNAME, ("REDIS_ANNOUNCE_PORT", "30010")]);
@@ -376,7 +376,7 @@ pub(super) fn assert_addresses_are_cleared(server: &str) {
 
 #[test]
 fn a_node_starts_without_the_addresses_of_others() {
-    assert_addresses_are_cleared("redis-8.8");
+    assert_addresses_are_cleared("newest");
 }
 
 // Restores
@@ -431,7 +431,7 @@ pub(super) fn assert_restores_are_repeated(server: &str) {
 
 #[test]
 fn a_backup_that_cannot_be_loaded_is_named_and_the_restore_is_repeated() {
-    assert_restores_are_repeated("valkey-9.1");
+    assert_restores_are_repeated("cluster");
 }
 
 #[test]

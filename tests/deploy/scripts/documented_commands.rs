@@ -8,9 +8,10 @@ use std::process::Command;
 
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::{CodeBlock, Document, code_blocks, documents};
-use hive_test_support::prerequisites::{find_server, find_tool};
+use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{built_exe, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::find_redis;
 
 use super::path_with;
 use crate::checkout::tracked_files;
@@ -80,7 +81,7 @@ struct Sandbox {
 impl Sandbox {
     /// Returns `None` if a program is not installed.
     fn new() -> Option<Sandbox> {
-        let redis = find_server("redis-system")?;
+        let redis = find_redis()?;
         let (kubectl, helm) = (find_tool("kubectl-1.34")?, find_tool("helm-4")?);
         let dir = temp_dir();
         std::fs::create_dir_all(dir.join("bin")).expect("a folder");

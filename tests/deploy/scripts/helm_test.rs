@@ -7,9 +7,10 @@ use hive_cluster::slots::{layout, slot_of};
 use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::NodePart;
 use hive_test_support::files::temp_dir;
-use hive_test_support::prerequisites::{find_server, has_program};
+use hive_test_support::prerequisites::has_program;
 use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::wait;
 
 use crate::helm::{chart_dir, chart_file};
@@ -32,7 +33,7 @@ fn run_test_script(server: &RedisServer, password_file: &str) -> Option<Output> 
 
 fn start_server(flags: &[&str]) -> Option<RedisServer> {
     let flags = [&["--requirepass", PASSWORD], flags].concat();
-    Some(RedisServer::start_with_password(&find_server("redis-system")?, &flags, Some(PASSWORD)))
+    Some(RedisServer::start_with_password(&find_redis()?, &flags, Some(PASSWORD)))
 }
 
 #[test]
@@ -79,7 +80,7 @@ fn the_hash_tags_of_the_script_reach_every_shard_of_every_size() {
 
 #[test]
 fn the_script_follows_redirects_and_fails_if_one_shard_is_down() {
-    let Some(redis_server) = find_server("valkey-9.1").filter(|_| has_program("redis-cli")) else {
+    let Some(redis_server) = find_server("cluster").filter(|_| has_program("redis-cli")) else {
         return;
     };
     let dir = temp_dir();

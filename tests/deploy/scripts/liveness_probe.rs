@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::files::{TempDir, temp_dir, write_script};
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::ChildGuard;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::wait;
 
 use super::path_with;
@@ -68,7 +68,7 @@ fn exits_successfully(mut probe: ChildGuard) -> bool {
 
 #[test]
 fn only_a_silent_server_fails_the_probe() {
-    let Some(redis) = find_server("redis-system") else { return };
+    let Some(redis) = find_redis() else { return };
     let Some(probe) = LivenessProbe::new() else { return };
     let fenced = RedisServer::fenced(&redis);
     assert!(probe.succeeds(&fenced), "a replica without a master");
@@ -93,7 +93,7 @@ fn only_a_silent_server_fails_the_probe() {
 /// The probe has no certificates, but a TLS server reacts to its plain text by closing.
 #[test]
 fn a_server_with_tls_is_alive_too() {
-    let Some(redis) = find_server("redis-system") else { return };
+    let Some(redis) = find_server("tls") else { return };
     let Some(probe) = LivenessProbe::new() else { return };
     let authority = CertificateAuthority::new("alive");
     for (name, text) in cert_file_contents(&authority.pem, &authority.identity(&[])) {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::redis_server::send;
+use hive_test_support::servers::servers_with_volumes;
 use hive_test_support::wait;
 use redis::{Connection, Value};
 
@@ -159,16 +160,15 @@ fn assert_loads_what_it_wrote(name: &str, setup: Setup) {
 
 #[test]
 fn redis_and_valkey_load_what_they_wrote() {
-    assert_loads_what_it_wrote("redis-system", SETUPS[0]);
-    assert_loads_what_it_wrote("valkey-9.1", SETUPS[0]);
-    assert_loads_what_it_wrote("redis-8.8", SETUPS[1]);
+    assert_loads_what_it_wrote("hive", SETUPS[0]);
+    assert_loads_what_it_wrote("cluster", SETUPS[0]);
+    assert_loads_what_it_wrote("newest", SETUPS[1]);
 }
 
 #[test]
 #[ignore = "takes minutes: tests/run matrix"]
 fn every_server_loads_what_it_wrote_under_every_setup() {
-    for name in ["redis-7.0", "redis-system", "redis-7.4", "redis-8.8", "valkey-9.0", "valkey-9.1"]
-    {
+    for (name, _) in servers_with_volumes() {
         SETUPS.into_iter().for_each(|setup| assert_loads_what_it_wrote(name, setup));
     }
 }
@@ -176,19 +176,21 @@ fn every_server_loads_what_it_wrote_under_every_setup() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn every_server_of_a_cluster_loads_a_table_without_addresses() {
-    cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_addresses_are_cleared);
+    servers_with_volumes().for_each(|(name, _)| cluster_node::assert_addresses_are_cleared(name));
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn every_server_of_a_cluster_repeats_a_restore_that_has_not_loaded() {
-    cluster_node::SERVERS.into_iter().for_each(cluster_node::assert_restores_are_repeated);
+    servers_with_volumes().for_each(|(name, _)| cluster_node::assert_restores_are_repeated(name));
 }
 
 /// The reference names these losses, and has to change when the servers do.
 #[test]
 fn the_servers_lose_the_documented_writes_to_hash_fields_that_expire() {
-    for (name, kept, sum) in [("redis-7.4", 0, 6), ("redis-8.8", 0, 6), ("valkey-9.1", 1, 1)] {
+    for (name, kept, sum) in
+        [("redis-7.4", 0, 6), ("redis-8.2", 0, 6), ("redis-8.8", 0, 6), ("valkey-9.1", 1, 1)]
+    {
         let Some(mut server) = Server::new(name, SETUPS[0]) else { continue };
         let mut connection = server.restart();
         let writes = "HSET hash a 1 b 1 c 1; MULTI; HPEXPIRE hash SHORT FIELDS 2 a b

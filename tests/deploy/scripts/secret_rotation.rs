@@ -5,9 +5,9 @@ use std::process::Command;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::files::{TempDir, temp_dir, write_script};
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::find_server;
 
 use crate::checkout::read_file;
 
@@ -37,7 +37,7 @@ patch) sh "$5" ;;
 apply) rm pod-secrets/* ;;
 esac
 "#;
-const REDIS_CLI_WRAPPER: &str = "#!/bin/sh\nexec /usr/bin/redis-cli -h \"$SERVER\" \"$@\"\n";
+const REDIS_CLI_WRAPPER: &str = "#!/bin/sh\nPATH=${PATH#*:} exec redis-cli -h \"$SERVER\" \"$@\"\n";
 const FAKE_OPENSSL: &str = "#!/bin/sh\ncat next\n";
 
 /// An operator's working directory, with fakes of the programs that the document calls.
@@ -72,7 +72,7 @@ impl OperatorShell {
 
     /// Runs commands of the document in bash, and returns their output.
     fn run(&self, script: &str, server: &str) -> String {
-        let path = format!("{}:/usr/bin:/bin", self.dir.join("bin").display());
+        let path = format!("{}:{}", self.dir.join("bin").display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-s"]).current_dir(&self.dir);
         run_for_stdout(bash.env("PATH", path).env("SERVER", server), script.as_bytes())
@@ -86,7 +86,7 @@ impl OperatorShell {
 
     /// Starts the pod's Redis with the old password.
     fn start_server(&self, tls: bool) -> Option<RedisServer> {
-        let redis = find_server("redis-system")?;
+        let redis = find_server(if tls { "tls" } else { "hive" })?;
         let server = if tls {
             let authority = CertificateAuthority::new("the CA of this pod");
             let identity = authority.identity(&[]);

@@ -12,20 +12,14 @@ use hive_local::nodes::BOOT_FENCE;
 use hive_redis::client::PasswordList;
 use hive_test_support::files::{TempDir, repo_root, temp_dir, write_script};
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{ChildGuard, run_for_stdout, send_signal};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::servers::{find_redis, find_server, servers_with_volumes, tested_servers};
 use hive_test_support::wait;
 use secrecy::ExposeSecret as _;
 
 use crate::checkout::read_file;
-
-const SERVERS: [(&str, &str); 4] = [
-    ("redis-6.2", "redis-server"),
-    ("redis-system", "redis-server"),
-    ("redis-8.8", "redis-server"),
-    ("valkey-9.1", "valkey-server"),
-];
 
 /// The password in the file, unless a test writes others. It has characters that need quoting.
 pub(super) const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
@@ -167,8 +161,8 @@ impl FakeContainer {
 /// For each installed server, prepares and starts a container, and calls `check` with the server's
 /// name.
 fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
-    for (name, program) in SERVERS {
-        let Some(path) = find_server(name) else { continue };
+    for (name, path) in tested_servers() {
+        let program = if name.starts_with("valkey") { "valkey-server" } else { "redis-server" };
         let path = std::fs::canonicalize(path).expect("a program");
         let mut container = FakeContainer::new(Some((&path, program)));
         prepare(&mut container);
@@ -335,7 +329,7 @@ fn files_of_a_former_run_are_removed() {
 
 #[test]
 fn without_a_password_file_others_may_connect() {
-    let Some(path) = find_server("redis-system") else { return };
+    let Some(path) = find_redis() else { return };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
     let mut command = container.command();
     command.env_remove("REDIS_PASSWORD_FILE");
@@ -367,7 +361,7 @@ fn what_cannot_work_is_refused_with_the_reason() {
 
 #[test]
 fn other_commands_may_be_renamed() {
-    let Some(path) = find_server("redis-system") else { return };
+    let Some(path) = find_redis() else { return };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
     container
         .write("conf/redis.conf", "rename-command FLUSHALL \"\"\n# rename-command CONFIG \"\"\n");
@@ -416,11 +410,9 @@ fn a_file_that_was_written_for_a_machine_starts_a_container() {
 
 #[test]
 fn the_installed_redis_conf_starts_a_container() {
-    let (Some(path), Ok(text)) =
-        (find_server("redis-system"), std::fs::read_to_string(INSTALLED_CONF_PATH))
-    else {
-        eprintln!("NOT TESTED: no readable {INSTALLED_CONF_PATH}");
-        return;
+    let Some(path) = find_redis() else { return };
+    let Ok(text) = std::fs::read_to_string(INSTALLED_CONF_PATH) else {
+        return skip(format!("this user cannot read {INSTALLED_CONF_PATH}"));
     };
     let mut container = FakeContainer::new(Some((&path, "redis-server")));
     container.write("conf/redis.conf", &text);
@@ -432,13 +424,13 @@ fn the_installed_redis_conf_starts_a_container() {
 #[test]
 fn an_error_in_a_file_is_found_by_its_line() {
     for mode in MODES {
-        let Some(path) = find_server("redis-system") else { return };
+        let Some(path) = find_redis() else { return };
         for before in ["maxclients 99\n", "dir /nowhere\n", "logfile /nowhere/log\n"] {
             let container = FakeContainer::new(Some((&path, "redis-server"))).of(mode);
-            container.write("conf/0.conf", &format!("# A comment.\n{before}\nmaxclient 98\n"));
+            container.write("conf/0.conf", &format!("# A comment.\n{before}\nmaxclients many\n"));
             let output = container.run_to_exit();
             let stderr = String::from_utf8_lossy(&output.stderr);
-            assert!(stderr.contains("at line 4\n>>> 'maxclient 98'"), "{before}: {stderr}");
+            assert!(stderr.contains("at line 4\n>>> 'maxclients many'"), "{before}: {stderr}");
         }
     }
 }
@@ -742,7 +734,7 @@ fn users_with_names_like_default_leave_its_password_in_force() {
 /// With one password, a hive starts even if it has taken the rights from that user.
 #[test]
 fn the_username_default_names_the_default_user_with_all_its_rights() {
-    let Some(server) = find_server("valkey-9.1") else { return };
+    let Some(server) = find_server("valkey") else { return };
     for mode in MODES {
         for passwords in [PASSWORD.to_owned(), format!("{NEXT_PASSWORD}\n{PASSWORD}")] {
             let mut container = FakeContainer::new(Some((&server, "valkey-server"))).of(mode);
@@ -881,7 +873,7 @@ impl FakeContainer {
 
 #[test]
 fn with_a_volume_the_data_returns_even_if_the_aof_ends_in_zeros() {
-    for name in ["redis-system", "redis-8.8", "valkey-9.1"] {
+    for (name, _) in servers_with_volumes() {
         let Some(mut container) = FakeContainer::with_volume(name) else { continue };
         container
             .write("conf/redis.conf", "appendonly no\nAppendFsync ALWAYS\naof-load-truncated no");
@@ -903,12 +895,11 @@ fn with_a_volume_the_data_returns_even_if_the_aof_ends_in_zeros() {
 
 #[test]
 fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
-    let Some(binary) = find_server("redis-system") else { return };
-    let old = RedisServer::master(&binary);
-    old.query(&["SET", "key", "old"]);
-    old.query(&["SAVE"]);
-    let dump = std::fs::read(old.dir.join("dump.rdb")).expect("a file");
-    for name in ["redis-system", "redis-8.8", "valkey-9.1"] {
+    for (name, binary) in servers_with_volumes() {
+        let old = RedisServer::master(&binary);
+        old.query(&["SET", "key", "old"]);
+        old.query(&["SAVE"]);
+        let dump = std::fs::read(old.dir.join("dump.rdb")).expect("a file");
         let Some(mut container) = FakeContainer::with_volume(name) else { continue };
         container.dir.write("data/redis.rdb", &dump);
         assert_refused(&container, "redis.rdb: rename that file to dump.rdb");
@@ -930,8 +921,7 @@ fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
 #[test]
 fn a_damaged_aof_stays_as_it_is() {
     for mode in MODES {
-        let Some(mut container) = FakeContainer::with_volume("redis-system").map(|it| it.of(mode))
-        else {
+        let Some(mut container) = FakeContainer::with_volume("hive").map(|it| it.of(mode)) else {
             return;
         };
         container.start_as_master();
@@ -958,7 +948,7 @@ fn a_damaged_aof_stays_as_it_is() {
 /// A pod that is deleted by force still runs while its successor starts.
 #[test]
 fn a_second_redis_waits_for_the_volume() {
-    let Some(mut container) = FakeContainer::with_volume("redis-system") else { return };
+    let Some(mut container) = FakeContainer::with_volume("hive") else { return };
     container.start_as_master();
     let first = container.child.take();
     container.start();
@@ -1137,7 +1127,7 @@ fn a_line_end_after_the_value_of_a_variable_is_dropped() {
 /// The second server has the backlog that Redis has by itself, as the user's own setting.
 #[test]
 fn the_backlog_holds_a_burst_and_takes_no_room_from_the_data() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis() else { return };
     let value = "x".repeat(30_000);
     let run = |settings: &str| {
         let mut container = FakeContainer::new(Some((&binary, "redis-server")));

@@ -8,9 +8,10 @@ use hive_redis::RedisSettings;
 use hive_redis::client::RedisAccess;
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::markdown::code_blocks;
-use hive_test_support::prerequisites::{find_server, find_tool, installed_servers};
+use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{ChildGuard, run_for_stdout};
 use hive_test_support::redis_server::{send, unused_address};
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use serde_json::Value;
@@ -90,7 +91,7 @@ fn container<'a>(objects: &'a [Value], name: &str) -> &'a Value {
 #[tokio::test]
 async fn two_applications_get_their_own_users_as_documented() {
     let (Some(helm), Some(kubectl)) = (newest_helm(), find_tool("kubectl-1.34")) else { return };
-    let Some(server) = find_server("redis-system") else { return };
+    let Some(server) = find_redis() else { return };
     let mut pod = Pod::new(&server);
     std::os::unix::fs::symlink(kubectl, pod.dir.join("bin/kubectl")).expect("a link");
     let page = read_file("docs/connect/users.md");
@@ -186,7 +187,7 @@ fn the_exporter_gets_a_login_that_only_reads() {
     assert_eq!(redis["REDIS_EXPORTER_LOGIN_FILE"], exporter["REDIS_PASSWORD_FILE"]);
     let user = &exporter["REDIS_USER"];
     let target = exporter["REDIS_ADDR"].replace("://", &format!("://{user}@"));
-    for (name, server) in installed_servers() {
+    for (name, server) in tested_servers() {
         let mut pod = Pod::new(&server);
         pod.restart_redis();
         let passwords: Value = serde_json::from_str(&pod.read("login.json")).expect("JSON");

@@ -3,7 +3,7 @@
 
 use std::process::{Command, Stdio};
 
-use hive_test_support::prerequisites::skip_unless_ci;
+use hive_test_support::prerequisites::skip;
 use hive_test_support::process::rerun_this_test;
 
 /// This variable is set in the process that runs in the namespaces.
@@ -30,7 +30,7 @@ pub fn enter_namespaces(prepare: &str, variables: &[(&str, &str)]) -> bool {
         probe.is_ok_and(|status| status.success())
     };
     let Some(options) = UNSHARE_OPTIONS.into_iter().find(works) else {
-        skip_unless_ci("this needs network and mount namespaces");
+        skip("this needs network and mount namespaces");
         return false;
     };
     let mut command = unshare(options, "exec \"$@\"");

@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use hive_test_support::process::combined_output;
 use hive_test_support::wait;
 use redis::{Connection, FromRedisValue, RedisResult};
 
@@ -119,12 +116,6 @@ pub fn wait_until_sessions_are_idle(hive: &Hive, master: u8) {
         }
         polls_by_client.values().filter(|polls| **polls >= POLLS).count() >= 3
     });
-}
-
-/// Whether this server was built with TLS. Only such a server asks for a certificate.
-pub fn supports_tls(server: &Path) -> bool {
-    let output = Command::new(server).args(["--port", "0", "--tls-port", "1"]).output();
-    combined_output(&output.expect("the server runs")).contains("No tls-cert-file configured")
 }
 
 /// Sends an inline command without a handshake, and returns the first line of the reply as it is on

@@ -1,14 +1,13 @@
 //! Hives in the persistent mode, and their volumes.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::hive::http_code;
 use hive_test_support::prerequisites::skip;
-use hive_test_support::process::run_for_stdout;
+use hive_test_support::servers::major_version;
 use hive_test_support::wait;
 
 use super::commands::{run_cli, secret_flag};
@@ -21,8 +20,7 @@ pub const DURABLE_FLAGS: [&str; 3] = ["--quorum=2", "--members=n1,n2,n3", "--syn
 pub const WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
 
 pub fn supports_volumes(hive: &Hive) -> bool {
-    let version = run_for_stdout(Command::new(&hive.options().redis_server).arg("--version"), b"");
-    !version.contains(" v=6.")
+    major_version(&hive.options().redis_server) >= 7
 }
 
 /// Reports the test as skipped, and returns `None`, if the server is too old for volumes.

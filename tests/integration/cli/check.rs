@@ -13,8 +13,8 @@ use hive_test_support::dns::{FakeDns, Zone};
 use hive_test_support::files::{SecretMount, temp_dir};
 use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::{find_redis, find_server, installed_servers};
 use hive_test_support::redis_server::{PORT, RedisServer, send, unused_address};
+use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::port_flags;
 
 use super::{CliOutput, run_cli, silent_server, start_foreign_server};
@@ -116,7 +116,7 @@ async fn a_peer_with_the_port_of_redis_is_reported() {
 
 #[tokio::test]
 async fn the_volume_must_have_the_aof_of_this_redis() {
-    let Some(binary) = find_server("redis-system") else { return };
+    let Some(binary) = find_redis() else { return };
     let redis = RedisServer::start(&binary, &[&BOOT_FENCE[..], &["--appendonly", "yes"]].concat());
     let check_dir = async |dir: &Path| {
         let dir = format!("--data-dir={}", dir.display());
@@ -308,7 +308,7 @@ async fn a_redis_that_is_open_to_everybody_is_reported() {
 /// a replica are really sent.
 #[tokio::test]
 async fn missing_permissions_are_found_without_a_full_sync() {
-    for (name, binary) in installed_servers() {
+    for (name, binary) in tested_servers() {
         // With threads, a server reads and executes the commands of one write in separate steps.
         let redis = RedisServer::start(&binary, &["--io-threads", "2"]);
         let dual_channel = ["CONFIG", "SET", "dual-channel-replication-enabled", "yes"];
@@ -366,7 +366,7 @@ async fn check_tls(redis: &RedisServer, files: &SecretMount) -> Report {
 
 #[tokio::test]
 async fn every_mistake_with_tls_is_reported_with_its_fix() {
-    let Some(binary) = find_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let identity = authority.identity(&[]);
     let files = SecretMount::new(&cert_file_contents(&authority.pem, &identity));
@@ -421,7 +421,7 @@ async fn every_mistake_with_tls_is_reported_with_its_fix() {
 
 #[tokio::test]
 async fn expiring_and_expired_certificates_are_reported() {
-    let Some(binary) = find_redis() else { return };
+    let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let expiring = authority.identity_valid_for(&[], 3);
     let files = SecretMount::new(&cert_file_contents(&authority.pem, &expiring));

@@ -8,9 +8,9 @@ use hive_status::{ReportedRole, RouteKind, Status};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::http::get_async;
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::redis_binary;
 use hive_test_support::process::built_exe;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::server_path;
 use hive_test_support::settings::port_flags;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
@@ -39,7 +39,7 @@ impl NodeProcess {
 
     /// Like [`Self::leader`], with a command that starts the program.
     pub async fn leader_with(mut program: Command, flags: &[&str]) -> NodeProcess {
-        let redis = RedisServer::on_localhost(&redis_binary().expect("a Redis"), &BOOT_FENCE);
+        let redis = RedisServer::on_localhost(&server_path("hive").expect("a Redis"), &BOOT_FENCE);
         let ports @ [peer_port, _, _] = free_ports();
         program.args(["run", "--bind=127.0.0.1", "--bootstrap-timeout=1s"]).args(flags);
         program.args([format!("--redis={}", redis.addr), format!("--peer=127.0.0.1:{peer_port}")]);

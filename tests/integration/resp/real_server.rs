@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use hive_resp::{Request, Requests, args};
-use hive_test_support::prerequisites::find_redis;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::resp_reference;
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait::TIMEOUT;
 use proptest::collection::vec;
 use proptest::prelude::*;

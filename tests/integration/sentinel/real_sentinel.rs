@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use hive_test_support::client::connect_with_timeout;
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::ports::free_ports;
-use hive_test_support::prerequisites::{find_redis, find_server};
 use hive_test_support::process::ChildGuard;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis::Value;
@@ -99,7 +99,8 @@ fn info_sections(port: u16) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_fields_are_those_of_a_real_sentinel() {
-    let Some(binary) = find_redis() else { return };
+    // The Sentinel port imitates this version. Later ones have added lines to `INFO`.
+    let Some(binary) = find_server("redis-7.0") else { return };
     let mut real = RealSentinel::start(&binary);
     let port = TestSentinel::start();
     port.sentinel.publish(healthy_topology(1));
@@ -195,7 +196,7 @@ fn reply_shape(port: u16, protocol: &str, request: &str) -> String {
 fn libraries_get_the_replies_of_the_newest_sentinels() {
     let ours = TestSentinel::start();
     ours.sentinel.publish(healthy_topology(1));
-    for (server, own_requests) in [("redis-8.8", &[][..]), ("valkey-9.1", VALKEY_REQUESTS)] {
+    for (server, own_requests) in [("newest", &[][..]), ("valkey", VALKEY_REQUESTS)] {
         let Some(binary) = find_server(server) else { continue };
         let real = RealSentinel::start(&binary);
         wait::until("the Sentinel answers", || real.query(&["PING"]) != Value::Nil);

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 
 use super::pair::{CrashKind, MasterChange, ReplicatedPair};
@@ -56,7 +56,7 @@ fn random_change(rng: &mut Rng) -> MasterChange {
 /// Changes the master [`ROUNDS`] times while the clients run. Returns the number of sessions and of
 /// cut sessions, or `None` if the test is skipped.
 fn run_checker(share: bool, next_change: fn(&mut Rng) -> MasterChange) -> Option<(u64, u64)> {
-    let (binary, seed) = (find_server("redis-system")?, seed());
+    let (binary, seed) = (find_redis()?, seed());
     let mut pair = ReplicatedPair::start_with(&binary, |settings| {
         settings.shared_pool = share;
         // A session whose reply misses the hold may rightly be cut, or get an error of a replica.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use hive_election::MovePolicy;
 use hive_proxy::CloseReason;
-use hive_test_support::redis_server::on_every_server;
+use hive_test_support::servers::on_every_server;
 
 use super::pair::*;
 use crate::support::*;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hive_election::{HexId, RedisAddr};
 use hive_proxy::CloseReason;
-use hive_test_support::redis_server::on_every_server;
+use hive_test_support::servers::on_every_server;
 use hive_test_support::wait;
 
 use super::pair::{MasterChange, ReplicatedPair, SCRIPT};

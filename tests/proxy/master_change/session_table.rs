@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use hive_proxy::CloseReason;
 use hive_test_support::client::connect_with_timeout;
-use hive_test_support::prerequisites::find_redis;
-use hive_test_support::redis_server::{RedisServer, on_every_server, send};
+use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::{find_redis, on_every_server};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 

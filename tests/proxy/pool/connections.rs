@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hive_proxy::DedicatedReason;
-use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::on_every_server;
 use hive_test_support::wait;
 
 use super::{

@@ -6,8 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::on_every_server;
 
 use super::{USERS, create_users, dedicated_count, shared_proxy_for};
 use crate::support::*;

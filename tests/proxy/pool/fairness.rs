@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use hive_election::Route;
 use hive_proxy::DedicatedReason;
-use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::on_every_server;
 use hive_test_support::wait;
 
 use super::{dedicated_count, dedicated_reasons, enable_sharing, shared_proxy_for};

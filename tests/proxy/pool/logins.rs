@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::servers::on_every_server;
 use hive_test_support::wait;
 
 use super::{

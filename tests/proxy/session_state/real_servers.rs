@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use hive_proxy::CloseReason;
-use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::redis_server::RedisServer;
 use hive_test_support::rng::Rng;
+use hive_test_support::servers::on_every_server;
 
 use super::{SessionHarness, encode_command, encode_commands};
 use crate::support::{await_blocked_clients, detach, dial, server_commands, session_fields};

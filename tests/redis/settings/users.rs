@@ -7,13 +7,13 @@ use hive_redis::RedisSettings;
 use hive_status::problem::Code;
 use hive_test_support::files::SecretMount;
 use hive_test_support::markdown::documented_acl_rules;
-use hive_test_support::prerequisites::installed_servers;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::wait;
 use redis::Connection;
 
-use crate::harness::{Driver, PASSWORD, find, login, system_redis};
+use crate::harness::{Driver, PASSWORD, find, login};
 
 const SHOP: &str = "user shop on password-file=shop ~shop:* &shop:* +@all -@dangerous\n";
 const MAIL: &str = "user mail on >letter ~mail:* +@all\n";
@@ -56,7 +56,7 @@ fn users_follow_the_file_on_every_server() {
         runtime.expect("a runtime").block_on(users_follow_the_file(binary));
     };
     std::thread::scope(|scope| {
-        for (_, binary) in installed_servers() {
+        for (_, binary) in tested_servers() {
             scope.spawn(move || run(&binary));
         }
     });
@@ -101,7 +101,7 @@ async fn users_follow_the_file(binary: &Path) {
 /// A rollout stops at such a node, and the old nodes keep serving all users.
 #[tokio::test]
 async fn a_new_node_with_a_bad_file_has_the_good_lines_and_lets_others_lead() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let bad = format!("{MAIL}user shop on >open sesame\n");
     let mount = SecretMount::new(&[("users.acl", &bad), ("shop", "old")]);
     let with_older_user = format!("{USER_RIGHTS} --user older on >word");
@@ -130,7 +130,7 @@ async fn a_new_node_with_a_bad_file_has_the_good_lines_and_lets_others_lead() {
 
 #[tokio::test]
 async fn missing_rights_are_named() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let mount = SecretMount::new(&[("users.acl", MAIL)]);
     let (_server, mut driver) = start(&binary, &mount, &USER_RIGHTS.replace('+', "-"));
     driver.expect_run().await;
@@ -140,7 +140,7 @@ async fn missing_rights_are_named() {
 
 #[tokio::test]
 async fn a_rule_that_cancels_the_password_lets_nobody_in() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let file = "user shop on password-file=shop nopass ~* +@all\n";
     let mount = SecretMount::new(&[("users.acl", file), ("shop", "old")]);
     let (server, mut driver) = start(&binary, &mount, USER_RIGHTS);
@@ -152,7 +152,7 @@ async fn a_rule_that_cancels_the_password_lets_nobody_in() {
 
 #[tokio::test]
 async fn the_file_that_redis_saves_is_applied_and_changes_by_hand_are_undone() {
-    let Some(binary) = system_redis() else { return };
+    let Some(binary) = find_redis() else { return };
     let saved = SecretMount::new(&[("users.acl", "user hive on >other +info\n")]);
     let path = saved.path("users.acl");
     let old = RedisServer::start(&binary, &["--aclfile", &path.to_string_lossy()]);

@@ -13,7 +13,7 @@ use hive_cluster::status::ClusterStatus;
 use hive_cluster::table::Health;
 use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, Problem};
-use hive_test_support::prerequisites::find_server;
+use hive_test_support::servers::find_server;
 use serde_json::json;
 
 use self::reports::Reports;
@@ -241,7 +241,7 @@ fn each_problem_has_a_provocation_and_those_in_reports_are_diagnosed() {
 #[ignore = "a part of `tests/run all`"]
 fn the_problems_that_a_sidecar_finds_at_its_server_are_diagnosed() {
     // Redis 8.8 replays its AOF whatever the user `default` may do.
-    let Some((options, redis_server)) = options(&[VOLUMES]).zip(find_server("valkey-9.1")) else {
+    let Some((options, redis_server)) = options(&[VOLUMES]).zip(find_server("valkey")) else {
         return;
     };
     for code in cluster_codes() {

@@ -7,8 +7,8 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority};
 use hive_test_support::client::{Auth, ClientConfig};
-use hive_test_support::prerequisites::find_server;
 use hive_test_support::redis_server::send;
+use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::{RedisResult, Value};
 
@@ -102,7 +102,7 @@ pub fn a_full_disk_is_the_cause_of_refused_writes() {
         return;
     }
     let options = options(&["REDIS_APPENDFSYNC=everysec"]);
-    let Some((options, redis_server)) = options.zip(find_server("valkey-9.1")) else { return };
+    let Some((options, redis_server)) = options.zip(find_server("valkey")) else { return };
     // The server would otherwise exit if gossip makes it write its `nodes.conf`.
     let redis_conf = "cluster-config-save-behavior best-effort".to_owned();
     let mut cluster = Cluster::new(LocalClusterOptions { redis_server, redis_conf, ..options });

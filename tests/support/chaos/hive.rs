@@ -7,7 +7,6 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,6 +30,7 @@ use crate::files::repo_root;
 use crate::hive::fetch_status;
 use crate::node_logs::find_panics;
 use crate::process::exe;
+use crate::servers::major_version;
 use crate::{http, wait};
 
 /// A node that does not answer a status request or a write within this time counts as not stable.
@@ -240,8 +240,7 @@ impl ChaosHive {
         push("--protected-mode", "no");
         push("--dir", &dir.to_string_lossy());
         // Digests need `DEBUG`. Redis 6 always allows it, and does not know this option.
-        let version = Command::new(&self.settings.server).arg("--version").output()?.stdout;
-        if !String::from_utf8_lossy(&version).contains(" v=6.") {
+        if major_version(&self.settings.server) >= 7 {
             push("--enable-debug-command", "yes");
         }
         Ok(args)

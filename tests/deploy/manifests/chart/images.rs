@@ -1,6 +1,14 @@
 //! The names of images, as people copy them from registries and from other charts.
 
-use crate::helm::{KUBE_VERSION, newest_helm, try_render_chart};
+use std::collections::BTreeSet;
+
+use hive_test_support::files::repo_root;
+use hive_test_support::servers::server_names;
+
+use crate::checkout::tracked_files;
+use crate::helm::{
+    KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template, try_render_chart,
+};
 
 #[test]
 fn an_image_in_a_usual_spelling_is_used_or_refused_with_the_cure() {
@@ -20,5 +28,35 @@ fn an_image_in_a_usual_spelling_is_used_or_refused_with_the_cure() {
         let values = format!("redis: {{image: {{{values}}}}}\n{more}");
         let (Ok(text) | Err(text)) = try_render_chart(&helm, &values, KUBE_VERSION);
         assert!(text.contains(&expected), "{values}: {text}");
+    }
+}
+
+/// The servers whose images a text names, in the spelling of `tests/servers.txt`.
+fn named_servers(text: &str) -> BTreeSet<String> {
+    let tags = |product: &'static str| {
+        let rests: Vec<_> = text.split(&format!("/{product}:")).skip(1).collect();
+        let tags = rests.into_iter().filter_map(|it| it.split(['-', '"', ' ', '\n']).next());
+        tags.map(move |tag| format!("{product}-{tag}"))
+    };
+    tags("redis").chain(tags("valkey")).collect()
+}
+
+#[test]
+fn the_default_servers_of_the_charts_are_those_of_the_tests() {
+    let Some(helm) = newest_helm() else { return };
+    for (chart, role) in [(chart_dir(), "hive"), (cluster_chart_dir(), "cluster")] {
+        let text = template(&helm, &chart, &["--kube-version", KUBE_VERSION], "").unwrap();
+        assert_eq!(Vec::from_iter(named_servers(&text)), server_names(role));
+    }
+}
+
+#[test]
+fn every_image_of_a_server_in_deploy_is_tested() {
+    let files = tracked_files().into_iter().filter(|it| it.starts_with(repo_root().join("deploy")));
+    let texts: String = files.filter_map(|it| std::fs::read_to_string(it).ok()).collect();
+    let (named, tested) = (named_servers(&texts), server_names("every"));
+    assert!(!named.is_empty());
+    for name in named {
+        assert!(tested.contains(&&*name), "add {name} to tests/servers.txt");
     }
 }
