@@ -24,6 +24,7 @@ use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::chaos::network;
 use hive_test_support::dns::SERVICE;
 use hive_test_support::files::temp_dir;
+use hive_test_support::namespaces::isolate_program;
 use hive_test_support::servers::server_path;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, wait_for_writes};
@@ -57,7 +58,7 @@ struct Arguments {
 fn main() -> Result<(), String> {
     let arguments: Arguments = support::parse_arguments("beside");
     let server = server_path("hive")?;
-    network::enter_namespaces()?;
+    isolate_program();
     measure(&arguments, server, &temp_dir())
 }
 

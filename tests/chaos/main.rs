@@ -41,18 +41,18 @@ mod volumes;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::network;
+use hive_test_support::namespaces::{check_namespaces, isolate_command};
 use hive_test_support::prerequisites::skip;
 use hive_test_support::servers::server_path;
 use runner::Runner;
 use summary::RunSummary;
 
-/// The start of the names of our temporary directories. A process id follows.
-const DIR_PREFIX: &str = "redis-hive-chaos-";
+/// The files of a job are in the tmpfs of its namespaces, so that a slow disk cannot stall the nodes.
+const WORK_DIR: &str = "/run/chaos";
 
 /// Hives wait most of their time, but more than this disturb each other on two cores.
 const DEFAULT_PARALLEL_JOBS: u64 = 3;
@@ -78,11 +78,9 @@ fn main() -> ExitCode {
 
 /// Runs all jobs, several at a time, and adds up their summaries.
 fn run_all() -> ExitCode {
-    let ready = server_path("hive").and_then(|server| network::find_launcher().map(|_| server));
+    let ready = server_path("hive").and_then(|server| check_namespaces().map(|()| server));
     let Ok(server) = ready.map_err(skip) else { return ExitCode::SUCCESS };
-    let env_seed = plan::env_number("HIVE_CHAOS_SEED");
-    let clock = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let seed = env_seed.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));
+    let seed = plan::env_number("HIVE_CHAOS_SEED").unwrap_or(1);
     println!("chaos against {}, seed {seed}: HIVE_CHAOS_SEED={seed} repeats it", server.display());
     let fixed_jobs = match plan::fixed_jobs(seed) {
         Ok(jobs) => jobs.len() as u64,
@@ -139,13 +137,13 @@ fn spawn_job(
     seed: u64,
     server: &Path,
 ) -> std::io::Result<Option<RunSummary>> {
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = isolate_command();
+    command.arg(std::env::current_exe()?);
     command.args(["--job", &job.to_string(), &seed.to_string()]).arg(server);
     // The client library parses all certificates of the system for each TLS connection, although
     // it then uses ours. That would take the CPU from the hive.
     command.env("SSL_CERT_FILE", "/dev/null").env_remove("SSL_CERT_DIR");
-    // The job exits when its input closes, so it cannot outlive this process.
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let mut summary = None;
     for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufReader::lines) {
         let line = line?;
@@ -155,37 +153,22 @@ fn spawn_job(
         }
     }
     child.wait()?;
-    // The job's tmpfs ended with it, and only the mount point is left.
-    let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{DIR_PREFIX}{}", child.id())));
     Ok(summary)
 }
 
 /// The main function of a job.
 fn run_job(job: u64, seed: u64, server: &Path) -> ExitCode {
-    if let Err(reason) = network::enter_namespaces() {
-        eprintln!("chaos cannot run: {reason}");
-        return ExitCode::FAILURE;
-    }
     raise_priority();
-    std::thread::spawn(|| {
-        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-        std::process::exit(1);
-    });
-    let dir = match create_work_dir() {
-        Ok(dir) => dir,
-        Err(e) => {
-            eprintln!("chaos cannot write its files: {e}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let mut runner = Runner::new(server, &dir, seed);
+    let dir = Path::new(WORK_DIR);
+    std::fs::create_dir(dir).expect("a directory");
+    let mut runner = Runner::new(server, dir, seed);
     match plan::fixed_jobs(seed).unwrap_or_default().get(job as usize) {
         Some(run) => run(&mut runner),
         None => plan::run_random_round(&mut runner, seed + job),
     }
     let summary = runner.summary;
     if summary.failed > 0 || std::env::var_os("HIVE_DEV_KEEP").is_some() {
-        match save_logs(&dir) {
+        match save_logs(dir) {
             Ok(log_dir) => println!("the logs of all nodes are kept in {}", log_dir.display()),
             Err(e) => println!("the logs of all nodes cannot be kept: {e}"),
         }
@@ -206,27 +189,10 @@ fn raise_priority() {
     }
 }
 
-/// Mounts a tmpfs for the files of this job, and removes mount points that killed runs left
-/// behind.
-fn create_work_dir() -> std::io::Result<PathBuf> {
-    let temp_dir = std::env::temp_dir();
-    for entry in std::fs::read_dir(&temp_dir)?.flatten() {
-        let name = entry.file_name();
-        let pid = name.to_str().and_then(|n| n.strip_prefix(DIR_PREFIX));
-        if pid.is_some_and(|pid| !PathBuf::from(format!("/proc/{pid}")).exists()) {
-            // `remove_dir` only removes empty directories, so directories with saved logs are kept.
-            let _ = std::fs::remove_dir(entry.path());
-        }
-    }
-    let dir = temp_dir.join(format!("{DIR_PREFIX}{}", std::process::id()));
-    std::fs::create_dir_all(&dir)?;
-    network::mount_tmpfs(&dir)?;
-    Ok(dir)
-}
-
 /// Copies all logs out of the tmpfs, so that they outlive this process.
 fn save_logs(dir: &Path) -> std::io::Result<PathBuf> {
-    let log_dir = std::env::temp_dir().join(format!("{DIR_PREFIX}{}-logs", std::process::id()));
+    let log_dir =
+        std::env::temp_dir().join(format!("redis-hive-chaos-{:x}", hive_net::random_u64()));
     let mut folders = vec![dir.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder)?.flatten() {

@@ -10,11 +10,11 @@ use hive_status::problem::Code;
 use hive_test_support::client::password_auth;
 use hive_test_support::keys::get;
 use hive_test_support::markdown::documented_acl_rules;
+use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_succeeds, cli_command, create_dir, secret_flag, write_file};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::problems::{
     advised_command, follow_advice, has_problem, problems_with, read_status, wait_for_problem,
     wait_until_healthy,
@@ -109,9 +109,10 @@ fn other_flags_of_the_sidecar_help() {
 /// addresses.
 #[test]
 fn other_network_settings_help() {
-    if !enter_namespaces("ip address add 10.77.0.1/16 dev lo", &[]) {
+    if !isolate() {
         return;
     }
+    configure("ip address add 10.77.0.1/16 dev lo");
     let hive = Hive::with_options(0, |options| options.network = Some([10, 77, 0]));
     let Some(mut hive) = hive else { return };
     let secret = secret_flag(&hive);

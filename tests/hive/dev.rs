@@ -13,6 +13,7 @@ use hive_local::nodes::{HTTP_PORT, LocalHive, LocalNode, LoopbackNetwork, NodePa
 use hive_test_support::client::{Auth, connect};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::hive::http_code;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::{ChildGuard, exe, send_signal, stretched_limits};
 use hive_test_support::servers::find_redis;
@@ -21,7 +22,6 @@ use rustix::process::Signal;
 
 use crate::helpers::commands::{run_to_end, sorted_files};
 use crate::helpers::hive::Hive;
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::servers::query;
 
 const TERMINAL_COLUMNS: usize = 80;
@@ -173,7 +173,7 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
-    if !enter_namespaces("true", &[]) {
+    if !isolate() {
         return;
     }
     let run = |args: &[&str], expected: &str| {
@@ -214,7 +214,7 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
 
 #[test]
 fn status_names_the_mode_with_which_dev_has_started() {
-    if !enter_namespaces("true", &[]) {
+    if !isolate() {
         return;
     }
     for mode in ["available", "durable", "persistent"] {
@@ -240,7 +240,7 @@ fn status_names_the_mode_with_which_dev_has_started() {
 /// that port to the `dev` that has the address, whose first node may be starting or dead.
 #[test]
 fn several_dev_take_no_address_or_port_from_each_other() {
-    if !enter_namespaces("true", &[]) {
+    if !isolate() {
         return;
     }
     let starting_dev = LoopbackNetwork::reserve([127, 0, 0], 1).expect("the network is free");

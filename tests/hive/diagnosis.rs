@@ -10,12 +10,12 @@ use hive_status::TransitionKind;
 use hive_status::problem::Code;
 use hive_test_support::files::copy_dir;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
+use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, run_cli, wait_for_explanation, write_file};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::problems::{
     follow_advice, read_status, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
     wait_for_status, wait_until_healthy,
@@ -155,9 +155,10 @@ fn disks_without_records_wait_until_a_person_names_all_but_one() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn full_volumes_are_named_before_the_wait_that_they_cause() {
-    if !enter_namespaces("mount -t tmpfs -o size=16m volumes /mnt", &[]) {
+    if !isolate() {
         return;
     }
+    configure("mount -t tmpfs -o size=16m volumes /mnt");
     let Some(mut hive) = persistent_hive() else { return };
     stop_all(&mut hive);
     for host in 1..=3 {

@@ -13,6 +13,7 @@ use hive_test_support::dns::{DnsFault, SERVICE, ServiceDns};
 use hive_test_support::files::temp_dir;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
+use hive_test_support::namespaces::{isolate, replace_system_file};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
@@ -22,7 +23,6 @@ use crate::helpers::checks::{assert_failover_works, assert_warns_without_floodin
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG,
 };
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::problems::{read_status, wait_for_first_problem, wait_for_problem};
 
 /// DNS answers SERVFAIL for half a minute, and then nothing for half a minute. Nodes forget an
@@ -124,16 +124,14 @@ fn dns_lists_a_dead_address() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn an_invalid_line_of_resolv_conf_is_named_and_the_others_are_used() {
-    const FILE_VAR: &str = "HIVE_TEST_RESOLV_CONF";
     const SERVER: &str = "nameserver 127.0.0.53";
     const SEARCH: &str = "search dev.svc.cluster.local";
-    let dir = temp_dir();
-    let file = dir.write("resolv.conf", "").display().to_string();
-    let prepare = format!("mount --bind \"${FILE_VAR}\" /etc/resolv.conf");
-    if !enter_namespaces(&prepare, &[(FILE_VAR, &file)]) {
+    if !isolate() {
         return;
     }
-    let file = std::env::var(FILE_VAR).expect("the outer process has set it");
+    let dir = temp_dir();
+    let file = dir.write("resolv.conf", "");
+    replace_system_file("/etc/resolv.conf", &file);
     let addr = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
     let dns = ServiceDns::start_at(addr, SERVICE).expect("the port is free in the namespace");
     (1..=2).for_each(|host| dns.list(Ipv4Addr::new(127, 0, 0, host)));

@@ -12,6 +12,7 @@ use hive_status::problem::Code;
 use hive_test_support::client::password_auth;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
+use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
@@ -22,7 +23,6 @@ use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, run_cli, run_to_end, secret_flag, write_file,
 };
 use crate::helpers::hive::Hive;
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::{
     advised_command, follow_advice, wait_for_first_problem, wait_for_problem, wait_until_healthy,
@@ -151,9 +151,10 @@ fn assert_switchover_is_refused(hive: &Hive, to: u8) {
 #[ignore = "a part of `tests/run all`"]
 fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
     // For Redis all of 127.0.0.0/8 is its own machine, so protected mode needs other addresses.
-    if !enter_namespaces("ip address add 10.77.0.1/24 dev lo", &[]) {
+    if !isolate() {
         return;
     }
+    configure("ip address add 10.77.0.1/24 dev lo");
     let hive = Hive::with_options(0, |options| options.network = Some([10, 77, 0]));
     let Some(mut hive) = hive else { return };
     // Outside 127.0.0.0/8, a switchover needs a secret.

@@ -1,12 +1,11 @@
 //! Redis copies whatever runs at the address of its master, also while a sidecar is suspended or
 //! dead. Such a copy must not get a rank with which it replaces better data.
 
-use std::process::Command;
-
 use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, put_with_retry, write_keys};
 use hive_test_support::markdown::documented_acl_rules;
-use hive_test_support::process::{exe, run_for_stdout};
+use hive_test_support::namespaces::{isolate, set_firewall};
+use hive_test_support::process::exe;
 use hive_test_support::releases::find_release;
 use hive_test_support::wait;
 
@@ -17,7 +16,6 @@ use crate::helpers::commands::{
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
-use crate::helpers::namespaces::enter_namespaces;
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::wait_for_status;
 use crate::helpers::servers::{
@@ -42,8 +40,7 @@ struct SuspendedReplica {
 impl SuspendedReplica {
     /// Returns `None` outside the network namespace in which the test runs again.
     fn start(configure: impl FnOnce(&mut Hive)) -> Option<Self> {
-        enter_namespaces("PATH=$PATH:/usr/sbin:/sbin && nft add table ip test", &[])
-            .then_some(())?;
+        isolate().then_some(())?;
         let mut hive = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG])?;
         require_volumes(&hive)?;
         configure(&mut hive);
@@ -108,7 +105,7 @@ impl SuspendedReplica {
     /// several elections.
     #[track_caller]
     fn assert_keys_survive(mut self) {
-        nft("flush table ip test");
+        set_firewall("");
         self.hive.thaw(self.suspended, NodePart::Sidecar);
         let addr = self.hive.write_addr(self.lagging);
         let served = wait::try_within("a write", 4 * SHORT_PEER_TIMEOUT, || {
@@ -126,14 +123,9 @@ impl SuspendedReplica {
 /// come from 127.0.0.1, so the rule spares them.
 fn block_replication(hive: &Hive, replica: u8) {
     let ip = hive.ip(replica);
-    nft("add chain ip test output { type filter hook output priority 0; }");
-    nft(&format!("add rule ip test output ip saddr {ip} tcp dport {REDIS_PORT} drop"));
+    set_firewall(&format!("ip saddr {ip} tcp dport {REDIS_PORT} drop"));
     query_redis::<()>(hive, replica, &format!("CONFIG SET bind-source-addr {ip}"));
     query_redis::<()>(hive, replica, "CLIENT KILL TYPE master");
-}
-
-fn nft(command: &str) {
-    run_for_stdout(Command::new("nft").arg(command), b"");
 }
 
 #[track_caller]

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use hive_test_support::files::temp_dir;
-use hive_test_support::prerequisites::{has_program, skip};
-use hive_test_support::process::rerun_this_test;
+use hive_test_support::namespaces::{configure, isolate};
+use hive_test_support::prerequisites::has_program;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -231,29 +231,19 @@ fn an_error_in_two_chunks_is_delivered() {
 /// TIME_WAIT for a minute, so a proxy that closed first would run out of ports.
 #[test]
 fn short_connections_use_up_no_ports() {
-    const IN_NAMESPACE: &str = "HIVE_TEST_FEW_PORTS";
     const PORTS: usize = 500;
     const CONNECTIONS: usize = 4 * PORTS;
     /// The clients connect to several addresses, so that their own ports do not run out.
     const ADDRESSES: usize = 8;
     const THREADS: usize = 4;
 
-    if std::env::var_os(IN_NAMESPACE).is_none() {
-        let script = format!(
-            "ip link set lo up && sysctl -qw net.ipv4.ip_local_port_range='20001 {}' \
-             net.ipv4.tcp_tw_reuse=0 && exec \"$@\"",
-            20_000 + PORTS
-        );
-        let namespace = || {
-            let mut unshare = Command::new("unshare");
-            unshare.args(["-rn", "sh", "-ec", &script, "sh"]).env(IN_NAMESPACE, "1");
-            unshare
-        };
-        if !namespace().arg("true").output().is_ok_and(|output| output.status.success()) {
-            return skip("this needs user namespaces, ip and sysctl");
-        }
-        return assert_eq!(rerun_this_test(&mut namespace()).0, Some(0));
+    if !isolate() {
+        return;
     }
+    configure(&format!(
+        "cd /proc/sys/net/ipv4; echo 20001 {} >ip_local_port_range; echo 0 >tcp_tw_reuse",
+        20_000 + PORTS
+    ));
 
     let request_count = Arc::new(AtomicUsize::new(0));
     let counted = request_count.clone();

@@ -1,7 +1,6 @@
 //! The rescue: the data of a Redis is saved to `--rescue-dir` before it is discarded.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use hive_election::{Input, OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
@@ -9,10 +8,9 @@ use hive_redis::RedisSettings;
 use hive_redis::rdb::Rescue;
 use hive_status::problem::Code;
 use hive_test_support::client::ClientConfig;
-use hive_test_support::files::{TempDir, temp_dir};
+use hive_test_support::files::temp_dir;
 use hive_test_support::keys::missing_keys;
-use hive_test_support::prerequisites::skip;
-use hive_test_support::process::run_command;
+use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
@@ -24,26 +22,12 @@ use crate::harness::{Driver, find, write_keys};
 
 const NO_LIMIT: u64 = 1 << 30;
 
-/// A temporary directory that is a file system of its own.
-struct SmallDisk(TempDir);
-
-impl SmallDisk {
-    /// Returns `None` after skipping the test, if this user cannot mount.
-    fn new(bytes: u64) -> Option<SmallDisk> {
-        let (dir, mut mount) = (temp_dir(), Command::new("mount"));
-        mount.args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]).arg(&dir);
-        if !run_command(&mut mount, b"").status.success() {
-            skip("no permission to mount a small disk");
-            return None;
-        }
-        Some(SmallDisk(dir))
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
+/// A directory that is a file system of its own; `None` outside the namespaces of the test.
+fn small_disk(bytes: u64) -> Option<&'static Path> {
+    isolate().then(|| {
+        configure(&format!("mkdir /run/disk; mount -t tmpfs -o size={bytes} disk /run/disk"));
+        Path::new("/run/disk")
+    })
 }
 
 /// The sorted names of the files in a directory.
@@ -206,11 +190,14 @@ async fn a_save_is_cancelled_after_ten_seconds_without_progress() {
 #[tokio::test]
 async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
     let Some(binary) = find_redis() else { return };
-    let (dir, disk) = (temp_dir(), SmallDisk::new(65_536));
+    let Some(disk) = small_disk(65_536) else { return };
+    let dir = temp_dir();
     let missing = dir.join("missing/too");
-    let cases = [(&*missing, NO_LIMIT, "No such file"), (&*dir, 20_000, "larger")];
-    let full_disk = disk.as_ref().map(|disk| (&*disk.0, NO_LIMIT, "No space"));
-    for (dir, max_bytes, reason) in cases.into_iter().chain(full_disk) {
+    for (dir, max_bytes, reason) in [
+        (&*missing, NO_LIMIT, "No such file"),
+        (&*dir, 20_000, "larger"),
+        (disk, NO_LIMIT, "No space"),
+    ] {
         let server = master_with_keys(&binary, 300);
         let (mut driver, run_id) = start_driver(&server, dir, max_bytes).await;
         rescue(&mut driver, run_id).await;
@@ -262,9 +249,9 @@ async fn only_the_oldest_copies_and_own_unfinished_files_are_deleted() {
 async fn on_a_full_disk_the_oldest_copy_makes_space_for_the_newest() {
     const SIZE: u64 = 1 << 20;
     let Some(binary) = find_redis() else { return };
-    let Some(SmallDisk(dir)) = &SmallDisk::new(SIZE) else { return };
+    let Some(dir) = small_disk(SIZE) else { return };
     for day in [11, 12] {
-        dir.write(&old_copy(day), vec![0; 500_000]);
+        std::fs::write(dir.join(old_copy(day)), vec![0; 500_000]).expect("a file");
     }
     let server = master_with_keys(&binary, 200);
     let (mut driver, run_id) = start_driver(&server, dir, SIZE).await;

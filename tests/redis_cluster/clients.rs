@@ -18,11 +18,12 @@ use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::certificates::CertificateAuthority;
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
+use hive_test_support::namespaces::{isolate, replace_system_file, set_firewall_and_nat};
 use hive_test_support::process::{ChildGuard, run_for_stdout};
 use hive_test_support::{http, wait};
 use rcgen::CertificateParams;
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_network, options};
+use crate::harness::{Cluster, LIMIT, VOLUMES, options};
 
 const PYTHON_PAGE: &str = include_str!("../../docs/connect/python.md");
 const JAVASCRIPT_PAGE: &str = include_str!("../../docs/connect/javascript.md");
@@ -89,7 +90,7 @@ impl Pods {
                 "HIVE_HOSTNAME_TTL=0s".to_owned(),
             ]);
         }
-        dir.write("hosts", "");
+        replace_system_file("/etc/hosts", &dir.write("hosts", ""));
         let cluster = Cluster::new(options);
         let mut pods = Pods { cluster, dir, has_tls, endpoints: Vec::new(), gone: Vec::new() };
         pods.start(&pods.cluster.all());
@@ -111,14 +112,7 @@ impl Pods {
             format!("ip daddr {service} numgen random mod {} 0 dnat to {ip}\n", index + 1)
         });
         let drop = self.gone.iter().map(|ip| format!("ip daddr {ip} drop\nip saddr {ip} drop\n"));
-        let rules = format!(
-            "flush ruleset\ntable ip pods {{\n\
-             chain service {{ type nat hook output priority -100;\n{}}}\n\
-             chain gone {{ type filter hook input priority 0;\n{}}}\n}}\n",
-            forward.collect::<String>(),
-            drop.collect::<String>(),
-        );
-        run_for_stdout(Command::new("nft").args(["-f", "-"]), rules.as_bytes());
+        set_firewall_and_nat(&drop.collect::<String>(), &forward.collect::<String>());
     }
 
     /// Starts these pods, and adds each to the Service when it is ready.
@@ -248,9 +242,8 @@ impl Application {
         if pods.has_tls {
             std::fs::copy(pods.dir.join("ca.crt"), dir.join("ca.crt")).expect("a file");
         }
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""]);
-        command.args([pods.dir.join("hosts"), script(), settings]).env("REDIS_PASSWORD", PASSWORD);
+        let mut command = Command::new(script());
+        command.arg(settings).env("REDIS_PASSWORD", PASSWORD);
         command.stderr(File::create(dir.join("log")).expect("a file"));
         let mut process = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let output = BufReader::new(process.stdout.take().expect("the output is piped"));
@@ -363,7 +356,7 @@ fn write_during(
 fn clients_survive_every_event(has_tls: bool) {
     // This comes first, because the network of the test cannot reach a registry.
     run_for_stdout(Command::new(script()).arg("install"), b"");
-    if !has_own_network() {
+    if !isolate() {
         return;
     }
     let Some(mut pods) = Pods::formed(has_tls) else { return };

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::wait;
 
 use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof, rewrite_aof, wait_for_info};
 use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, LIMIT, has_own_mounts, key_of, options_with_default_limits,
-    with_node_timeout,
+    Cluster, EVERYSEC_VOLUMES, LIMIT, key_of, options_with_default_limits, with_node_timeout,
 };
 
 /// Longer than the master needs to return and reopen, also on a busy machine.
@@ -25,7 +25,7 @@ fn assert_no_loss_is_counted(cluster: &Cluster) {
 }
 
 fn master_loses_power_after_full_sync(cause: Cause, can_rescue: bool) {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
@@ -90,7 +90,7 @@ fn a_replica_that_has_not_opened_yet_keeps_confirmed_writes_when_its_master_lose
 /// Two of three masters lose power, so no replica is elected while it is current. The first master's
 /// Redis returns before its sidecar, and deletes an expired key. `meanwhile` gets that closed master.
 fn masters_lose_power_and_a_key_expires(meanwhile: impl Fn(&mut Cluster, usize)) {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };

@@ -8,13 +8,13 @@ use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::NodeState;
 use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
+use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::wait;
 use hive_test_support::writer::WriteHistory;
 
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, has_own_network, key_of, options, set_firewall, state_of,
-    wait_for_writes, with_node_timeout,
+    Cluster, LIMIT, VOLUMES, key_of, options, state_of, wait_for_writes, with_node_timeout,
 };
 
 /// The node timeout outlasts the test, so Cluster alone would never fail over.
@@ -233,7 +233,7 @@ fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_that_is_cut_off_loses_only_its_own_writes_since_the_cut() {
-    if !has_own_network() {
+    if !isolate() {
         return;
     }
     let Some(options) = options(&[]) else { return };

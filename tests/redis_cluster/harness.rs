@@ -18,9 +18,7 @@ use hive_test_support::chaos::disk::Disk;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::node_logs::check_logs;
 use hive_test_support::prerequisites::skip;
-use hive_test_support::process::{
-    combined_output, exe, rerun_this_test, run_command, run_for_stdout, stretched_limits,
-};
+use hive_test_support::process::{combined_output, exe, run_command, stretched_limits};
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::rng::Rng;
 use hive_test_support::servers::{find_server, major_version};
@@ -63,48 +61,6 @@ pub fn options_with_default_limits(env: &[&str]) -> Option<LocalClusterOptions> 
 
 pub fn with_node_timeout(options: LocalClusterOptions, milliseconds: u32) -> LocalClusterOptions {
     LocalClusterOptions { redis_conf: format!("cluster-node-timeout {milliseconds}"), ..options }
-}
-
-/// Runs this test again in a network of its own, which needs root or user namespaces. Returns
-/// whether this is that run.
-pub fn has_own_network() -> bool {
-    if std::env::var_os("IN_NAMESPACE").is_some() {
-        return true;
-    }
-    let mut unshare = Command::new("unshare");
-    unshare.args(["--net", "--map-root-user", "sh", "-c"]);
-    unshare.args(["ip link set lo up && exec \"$@\"", "sh"]).env("IN_NAMESPACE", "1");
-    let (code, output) = rerun_this_test(&mut unshare);
-    assert_eq!(code, Some(0), "{output}");
-    false
-}
-
-/// Runs this test again with mounts of its own, and returns whether this is that run. A mount
-/// namespace that another test creates would otherwise keep the disks of this one from unmounting.
-/// Without root there are no disks, and [`Cluster::mount_disks`] reports that.
-pub fn has_own_mounts() -> bool {
-    let can_mount = || {
-        Command::new("unshare")
-            .args(["--mount", "true"])
-            .output()
-            .is_ok_and(|it| it.status.success())
-    };
-    if std::env::var_os("HAS_OWN_MOUNTS").is_some() || !can_mount() {
-        return true;
-    }
-    let mut unshare = Command::new("unshare");
-    let (code, output) = rerun_this_test(unshare.arg("--mount").env("HAS_OWN_MOUNTS", "1"));
-    assert_eq!(code, Some(0), "{output}");
-    false
-}
-
-/// Replaces all rules of the firewall. Only for a test that [`has_own_network`].
-pub fn set_firewall(rules: &str) {
-    assert!(std::env::var_os("IN_NAMESPACE").is_some());
-    let script = format!(
-        "flush ruleset\ntable ip cut {{ chain cut {{ type filter hook input priority 0;\n{rules}\n}}; }}\n"
-    );
-    run_for_stdout(Command::new("nft").args(["-f", "-"]), script.as_bytes());
 }
 
 /// A key that belongs to this shard of `shards`.

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use hive_cluster::status::ClusterStatus;
 use hive_local::nodes::{HTTP_PORT, REDIS_PORT};
+use hive_test_support::namespaces::isolate;
 use hive_test_support::prerequisites::has_program;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::{http, wait};
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_network, key_of, options};
+use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
 
 fn address(node: usize) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, node as u16 + 1)
@@ -44,7 +45,7 @@ fn wait_for(cluster: &Cluster, what: &str, is_reached: impl Fn(&ClusterStatus) -
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_cluster_forms_heals_and_grows() {
-    if !has_program("redis-cli") || !has_own_network() {
+    if !has_program("redis-cli") || !isolate() {
         return;
     }
     let Some(mut options) = options(&[VOLUMES]) else { return };

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::ClusterStatus;
 use hive_status::problem::Code;
+use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 
 use crate::audit::Audit;
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, has_own_network, key_of, options_with_default_limits, set_firewall,
-    with_node_timeout,
+    Cluster, LIMIT, VOLUMES, key_of, options_with_default_limits, with_node_timeout,
 };
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -106,7 +106,7 @@ fn four_shards_recover_if_a_second_master_dies_just_before_the_vote_on_the_first
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn masters_that_are_cut_off_have_stopped_when_their_replicas_take_over() {
-    if !has_own_network() {
+    if !isolate() {
         return;
     }
     let Some(mut cluster) = four_shards_on(EVEN) else { return };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::info_value;
 use hive_test_support::rng::Rng;
@@ -13,8 +14,8 @@ use hive_test_support::wait;
 
 use crate::audit::Audit;
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, has_own_mounts, options_with_default_limits, variable,
-    wait_for_writes, with_node_timeout,
+    Cluster, LIMIT, VOLUMES, options_with_default_limits, variable, wait_for_writes,
+    with_node_timeout,
 };
 
 /// The state of one shard when the power fails.
@@ -62,7 +63,7 @@ struct Run {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn total_outages_lose_no_acknowledged_write() {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let Some(options) = options_with_default_limits(&[VOLUMES]) else { return };

@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup, WriterOptions};
 
 use crate::full_sync::{Cause, force_full_sync};
 use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, has_own_mounts, key_of, options_with_default_limits, variable,
-    wait_for_writes, with_node_timeout,
+    Cluster, EVERYSEC_VOLUMES, key_of, options_with_default_limits, variable, wait_for_writes,
+    with_node_timeout,
 };
 
 const WRITERS: usize = 2;
@@ -39,7 +40,7 @@ enum Fault {
 #[ignore = "a part of `tests/run all`"]
 fn random_faults_and_power_cuts_of_one_pod_lose_no_confirmed_write() {
     use Fault::*;
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };

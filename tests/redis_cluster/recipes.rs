@@ -13,6 +13,7 @@ use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::dns::{FakeDns, Zone};
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
+use hive_test_support::namespaces::{isolate, replace_system_file, set_firewall};
 use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{ChildGuard, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::{RedisServer, send};
@@ -23,8 +24,7 @@ use redis::Value;
 use tokio::runtime::Runtime;
 
 use crate::harness::{
-    Cluster, LIMIT, VOLUMES, has_own_network, key_of, options, set_firewall, wait_for_writes,
-    with_node_timeout,
+    Cluster, LIMIT, VOLUMES, key_of, options, wait_for_writes, with_node_timeout,
 };
 
 const PASSWORD: &str = "0123456789abcdef";
@@ -37,7 +37,7 @@ fn documented(page: &str, heading: &str) -> String {
 }
 
 /// Runs an installer of `tests/`, which prints the path of its program. It needs the network, so
-/// call it before [`has_own_network`].
+/// call it before [`isolate`].
 fn install(script: &str) -> String {
     run_for_stdout(&mut Command::new(repo_root().join(script)), b"").trim().to_owned()
 }
@@ -59,7 +59,7 @@ fn a_master_that_is_cut_off_with_one_of_two_replicas_loses_no_write_that_both_co
 /// Cuts off a master with all its replicas but one, while the client still reaches them.
 fn assert_only_all_replicas_are_enough(replica_count: u8) {
     let python = install("tests/python");
-    if !has_own_network() {
+    if !isolate() {
         return;
     }
     let Some(options) = options(&[]) else { return };
@@ -123,14 +123,14 @@ struct Proxied {
     program: String,
     dns: FakeDns,
     _dns_runtime: Runtime,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 impl Proxied {
     /// `None` if the test is skipped, or runs again in a network of its own.
     fn start(has_names: bool) -> Option<Proxied> {
         let program = install("tests/envoy");
-        if !has_own_network() {
+        if !isolate() {
             return None;
         }
         let dir = temp_dir();
@@ -153,10 +153,12 @@ impl Proxied {
             let error = cluster.query::<Value>(master, &["GET", &key]).unwrap_err().to_string();
             (error.contains(".peers.test:") == has_names).then_some(()).ok_or(error)
         });
+        let resolver = dir.write("resolv.conf", "nameserver 127.0.0.1\nsearch test\n");
+        replace_system_file("/etc/resolv.conf", &resolver);
         let runtime = Runtime::new().unwrap();
         let dns = runtime.block_on(FakeDns::start_at((Ipv4Addr::LOCALHOST, 53).into())).unwrap();
         let mut proxied =
-            Proxied { envoy: None, cluster, program, dns, _dns_runtime: runtime, dir };
+            Proxied { envoy: None, cluster, program, dns, _dns_runtime: runtime, _dir: dir };
         proxied.update_names();
         proxied.restart_envoy();
         Some(proxied)
@@ -172,11 +174,8 @@ impl Proxied {
 
     fn restart_envoy(&mut self) {
         self.envoy = None;
-        let mut envoy = Command::new("unshare");
-        envoy.args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\""]);
-        envoy.arg(self.dir.write("resolv.conf", "nameserver 127.0.0.1\nsearch test\n"));
-        envoy.args([&self.program, "--config-path"]);
-        envoy.arg(repo_root().join("deploy/recipes/envoy/envoy.yaml"));
+        let mut envoy = Command::new(&self.program);
+        envoy.arg("--config-path").arg(repo_root().join("deploy/recipes/envoy/envoy.yaml"));
         envoy.args(["--concurrency", "1", "--disable-hot-restart", "--log-level", "error"]);
         self.envoy = Some(ChildGuard::spawn(envoy.env("REDIS_PASSWORD", PASSWORD)));
         wait::within("the probe passes", LIMIT, || self.is_live());

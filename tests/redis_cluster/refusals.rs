@@ -6,11 +6,12 @@ use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_status::problem::Code;
 use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::files::temp_dir;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
 use crate::audit::Audit;
-use crate::harness::{Cluster, LIMIT, VOLUMES, has_own_mounts, key_of, options};
+use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
@@ -41,7 +42,7 @@ pub fn a_master_that_refuses_writes_has_no_writable_slots() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_with_a_full_disk_hands_over() {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     for appendfsync in ["REDIS_APPENDFSYNC=everysec", VOLUMES] {

@@ -7,6 +7,7 @@ use hive_cluster::slots::{SLOT_COUNT, layout};
 use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::rng::Rng;
 use hive_test_support::servers::find_server;
@@ -14,8 +15,8 @@ use hive_test_support::wait;
 use redis::Connection;
 
 use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, LIMIT, VOLUMES, has_own_mounts, options_with_default_limits,
-    variable, with_node_timeout,
+    Cluster, EVERYSEC_VOLUMES, LIMIT, VOLUMES, options_with_default_limits, variable,
+    with_node_timeout,
 };
 
 const OLD_KEYS: usize = 6000;
@@ -53,7 +54,7 @@ fn wait_for_appendfsync(cluster: &Cluster, nodes: &[usize], value: &str) {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn power_cuts_in_a_resize_lose_no_old_key() {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let Some(mut cluster) = resizable_cluster() else { return };

@@ -7,7 +7,8 @@
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
 //! - Single servers: [`servers`], [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
-//! - The machine: [`files`], [`process`], [`ports`], [`certificates`], [`prerequisites`].
+//! - The machine: [`files`], [`process`], [`ports`], [`namespaces`], [`certificates`],
+//!   [`prerequisites`].
 //! - What the documents promise: [`markdown`], [`log_events`], [`metrics`], [`promql`].
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
 //!   [`fuzz_targets`], [`rng`].
@@ -29,6 +30,7 @@ pub mod keys;
 pub mod log_events;
 pub mod markdown;
 pub mod metrics;
+pub mod namespaces;
 pub mod node_logs;
 pub mod peer_decoder;
 pub mod ports;

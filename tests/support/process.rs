@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hive_net::{MAX_STRETCH_FACTOR, STRETCH_VARIABLE};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
+use crate::prerequisites::{SKIP_MARK, skip};
+
 /// The `redis-hive` that whole hives run: `HIVE_BIN`, or else [`built_exe`].
 pub fn exe() -> PathBuf {
     std::env::var_os("HIVE_BIN").map_or_else(built_exe, PathBuf::from)
@@ -31,7 +33,7 @@ pub fn test_exe() -> PathBuf {
 }
 
 /// Appends the command line that runs the calling test again, alone, to a `wrapper` such as
-/// `unshare`. Runs it and returns its exit code and all that it printed.
+/// `tests/isolate`. Runs it and returns its exit code and all that it printed.
 ///
 /// # Panics
 ///
@@ -46,6 +48,9 @@ pub fn rerun_this_test(wrapper: &mut Command) -> (Option<i32>, String) {
     let output = run_command(wrapper, b"");
     let printed = combined_output(&output);
     println!("{printed}");
+    for line in printed.lines().filter_map(|line| line.strip_prefix(SKIP_MARK)) {
+        skip(line.split_once(": ").map_or(line, |(_test, reason)| reason));
+    }
     let passed = printed.contains("test result: ok. 1 passed");
     assert!(passed || !output.status.success(), "{test} did not run");
     (output.status.code(), printed)

@@ -109,7 +109,7 @@ fn copy_files(engine: &ContainerEngine) -> PathBuf {
 #[test]
 fn compose_starts_three_nodes_that_fail_over() {
     let Some(program) = find_tool("podman-compose") else { return };
-    let Some(engine) = podman::enter_namespaces() else { return };
+    let Some(engine) = podman::isolated_engine() else { return };
     images::build_redis_image(&engine, REDIS_IMAGE);
     images::build_hive_image(&engine, HIVE_IMAGE, images::BUILD_DIR);
     let compose = ComposeProject { engine: &engine, program, dir: copy_files(&engine) };

@@ -69,8 +69,7 @@ fn assert_image_config(image: &Value) {
 
 #[test]
 fn the_image_is_one_small_static_program() {
-    let Some(engine) = podman::enter_namespaces() else { return };
-    images::build_redis_image(&engine, "localhost/redis:test");
+    let Some(engine) = podman::isolated_engine() else { return };
     images::build_hive_image(&engine, IMAGE_NAME, BUILD_DIR);
     let image = inspect(&engine, IMAGE_NAME);
     let size = image["Size"].as_u64().expect("a number");

@@ -69,7 +69,6 @@ pub fn build_redis_image(engine: &ContainerEngine, name: &str) {
     }
     engine.import(&folder, name, &["ENV PATH=/usr/bin", "CMD redis-server"]);
     std::fs::remove_dir_all(folder).expect("the folder exists");
-    engine.skip_unless_runnable(name);
 }
 
 /// The builder image has little more than mount points for this machine's folders.
@@ -117,7 +116,7 @@ fn find_program(program: &str) -> PathBuf {
 }
 
 /// Copies a program to `/usr/bin/NAME` below `folder`, and its libraries to their usual paths.
-fn copy_with_libraries(folder: &Path, program: &Path, name: &str) {
+pub fn copy_with_libraries(folder: &Path, program: &Path, name: &str) {
     let copy_file = |from: &Path, to: &Path| {
         let to = folder.join(to.strip_prefix("/").expect("an absolute path"));
         std::fs::create_dir_all(to.parent().expect("a parent")).expect("a folder");

@@ -217,7 +217,7 @@ fn pods_of_the_base_fail_over_and_are_replaced() {
     // Rendering comes first, so that a missing tool is reported before the namespaces are entered.
     let Some(base) = kustomize::overlay("base") else { return };
     let Some(old) = kustomize::overlay("overlays/old-clusters") else { return };
-    let Some(engine) = podman::enter_namespaces() else {
+    let Some(engine) = podman::isolated_engine() else {
         return;
     };
     let example = read_file("deploy/kubernetes/base/secret.example.yaml");

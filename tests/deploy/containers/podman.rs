@@ -4,39 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+use hive_test_support::namespaces::isolate;
 use hive_test_support::prerequisites::{has_program, skip};
-use hive_test_support::process::{combined_output, rerun_this_test, run_command, run_for_stdout};
+use hive_test_support::process::{combined_output, run_command, run_for_stdout};
 
-/// Is set when a test runs itself again inside the namespaces.
-const IN_NAMESPACE_ENV: &str = "HIVE_DEPLOY_INSIDE";
+use super::images::copy_with_libraries;
+
 /// The folder of all podman's files. It is on a tmpfs of the mount namespace.
 const PODMAN_DIR: &str = "/run/redis-hive";
 /// The parent cgroup of pods. podman puts other containers below [`OTHER_CGROUP`].
 pub const CGROUP: &str = "/redis-hive-deploy";
 const OTHER_CGROUP: &str = "/libpod_parent";
-/// After this time, a test is killed with every process that it has started.
-const TIMEOUT_SECONDS: &str = "1200";
-/// The exit code with which the inner test reports that this machine cannot run containers.
-const NO_CONTAINERS_EXIT_CODE: i32 = 77;
-/// The arguments of `setpriv` that run a command in new namespaces, below an init process. Each
-/// program in this chain dies with its parent, so nothing outlives the test runner.
-const NAMESPACE_ARGS: [&str; 15] = [
-    "--pdeathsig=KILL",
-    "timeout",
-    "--foreground",
-    "--signal=KILL",
-    TIMEOUT_SECONDS,
-    "setpriv",
-    "--pdeathsig=KILL",
-    "unshare",
-    "--net",
-    "--mount",
-    "--pid",
-    "--kill-child",
-    "--mount-proc",
-    "catatonit",
-    "--",
-];
 /// The ulimits are low enough to need no capability, and cgroups are managed without systemd.
 const CONTAINERS_CONF: &str = "[containers]\n\
     default_ulimits = [\"nofile=1024:1024\", \"nproc=1024:1024\"]\n\
@@ -87,78 +65,35 @@ impl ContainerEngine {
         std::fs::remove_file(archive).expect("tar has created the archive");
     }
 
-    /// Exits, so that the test counts as skipped, if this machine cannot run the image.
-    pub fn skip_unless_runnable(&self, image: &str) {
+    fn can_run_containers(&self) -> bool {
         let mut command = self.command("podman");
-        command.args([
-            "run",
-            "--rm",
-            "--network=none",
-            "--pull=never",
-            image,
-            "/bin/sh",
-            "-c",
-            ":",
-        ]);
-        let output = run_command(&mut command, b"");
+        command.args(["run", "--rm", "--network=none", "--rootfs"]);
+        let root = self.dir().join("probe");
+        copy_with_libraries(&root, Path::new("/bin/true"), "true");
+        let output = run_command(command.arg(root).arg("/usr/bin/true"), b"");
         if !output.status.success() {
-            eprintln!("no container runs: {}", String::from_utf8_lossy(&output.stderr));
-            std::process::exit(NO_CONTAINERS_EXIT_CODE);
+            skip(format!("no container runs: {}", combined_output(&output).trim()));
         }
+        output.status.success()
     }
 }
 
-/// Runs the calling test again inside new namespaces, where this function returns the engine.
-///
-/// Outside, it returns `None` after the inner test has passed or was skipped, and panics if the
-/// inner test has failed.
-pub fn enter_namespaces() -> Option<ContainerEngine> {
-    if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
-        return Some(prepare_engine());
-    }
+/// Runs the calling test again in new namespaces, and returns the engine only there.
+pub fn isolated_engine() -> Option<ContainerEngine> {
     // Two of these tests would compete for the CPU, and build in the same folder.
     static SERIAL_LOCK: Mutex<()> = Mutex::new(());
     let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    if !can_run_containers() {
-        return None;
-    }
-    let (code, printed) = rerun_this_test(namespace_command().env(IN_NAMESPACE_ENV, "1"));
-    remove_stale_cgroups();
-    match code {
-        Some(NO_CONTAINERS_EXIT_CODE) => skip(printed.trim()),
-        code => assert_eq!(code, Some(0), "the test failed in the namespaces"),
-    }
-    None
-}
-
-fn namespace_command() -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(NAMESPACE_ARGS);
-    command
-}
-
-/// Whether containers can be tried at all. If not, the test is reported as skipped.
-fn can_run_containers() -> bool {
     if !rustix::process::geteuid().is_root() {
         skip("containers with cgroups of their own need root");
-        return false;
+    } else if has_program("podman") && isolate() {
+        return Some(prepare_engine()).filter(ContainerEngine::can_run_containers);
     }
-    let programs = ["podman", "runc", "catatonit", "iptables", "ip", "setpriv", "redis-server"];
-    if !programs.into_iter().all(has_program) {
-        return false;
-    }
-    let mount = "mount -t tmpfs none /run && ip link set lo up";
-    let output = run_command(namespace_command().args(["sh", "-c", mount]), b"");
-    if !output.status.success() {
-        skip(format!("no namespaces: {}", combined_output(&output).trim()));
-    }
-    output.status.success()
+    remove_stale_cgroups();
+    None
 }
 
 fn prepare_engine() -> ContainerEngine {
     let engine = ContainerEngine(());
-    run_for_stdout(Command::new("mount").args(["-t", "tmpfs", "redis-hive", "/run"]), b"");
-    run_for_stdout(Command::new("ip").args(["link", "set", "lo", "up"]), b"");
     for folder in ["tmp", "networks"] {
         std::fs::create_dir_all(engine.dir().join(folder)).expect("a folder");
     }

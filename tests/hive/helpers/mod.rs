@@ -6,7 +6,6 @@ pub mod app_proxy;
 pub mod checks;
 pub mod commands;
 pub mod hive;
-pub mod namespaces;
 pub mod old_server;
 pub mod problems;
 pub mod servers;

@@ -7,12 +7,13 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority};
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::send;
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::{RedisResult, Value};
 
-use crate::harness::{Cluster, LIMIT, has_own_mounts, key_of, options};
+use crate::harness::{Cluster, LIMIT, key_of, options};
 
 /// Writes a file, and names it in a variable of all nodes.
 pub fn give_file(cluster: &mut Cluster, variable: &str, content: &str) {
@@ -98,7 +99,7 @@ pub fn take_a_right_from_a_replica(cluster: &mut Cluster) {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 pub fn a_full_disk_is_the_cause_of_refused_writes() {
-    if !has_own_mounts() {
+    if !isolate() {
         return;
     }
     let options = options(&["REDIS_APPENDFSYNC=everysec"]);

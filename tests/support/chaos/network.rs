@@ -2,15 +2,13 @@
 //! bridge in another namespace connects the nodes and this process, which runs all clients and the
 //! DNS server.
 //!
-//! All of it belongs to a private mount namespace. When the last process in it ends, for whatever
-//! reason, the kernel removes all namespaces, links and rules.
+//! The process must run in [`crate::namespaces`], with which all links and rules end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -23,11 +21,6 @@ use super::lock;
 
 /// The address of this process, and so of the clients and the DNS server.
 pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
-/// This variable is set in the process that already runs in the namespaces.
-const IN_NAMESPACE_VAR: &str = "HIVE_CHAOS_INSIDE";
-/// The required programs, each with its Debian package.
-const REQUIRED_TOOLS: [(&str, &str); 3] =
-    [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")];
 
 pub fn node_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, host)
@@ -36,78 +29,6 @@ pub fn node_ip(host: u8) -> Ipv4Addr {
 /// A node's second address, on a link that no fault affects. The checks use it.
 pub fn monitor_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, host, 2)
-}
-
-/// Returns the first command that can create the namespaces on this machine, or what is missing.
-pub fn find_launcher() -> Result<&'static [&'static str], String> {
-    const LAUNCHERS: [&[&str]; 3] = [
-        &["unshare", "--net", "--mount"],
-        &["unshare", "--map-root-user", "--net", "--mount"],
-        &["sudo", "-n", "-E", "unshare", "--net", "--mount"],
-    ];
-    // The script tries everything that a user namespace may forbid.
-    const PROBE_SCRIPT: &str = "mount -t tmpfs none /run && mkdir /run/netns && ip netns add x && \
-                         ip netns exec x nft add table ip x";
-    for (tool, package) in REQUIRED_TOOLS {
-        let mut probe = Command::new(tool);
-        probe
-            .arg("--help")
-            .env("PATH", path_with_sbin())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        if probe.status().is_err() {
-            return Err(format!("{tool} is missing: apt-get install {package}"));
-        }
-    }
-    let works = |launcher: &&&[&str]| {
-        let mut command = launcher_command(launcher);
-        command.args(["sh", "-c", PROBE_SCRIPT]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        command.status().is_ok_and(|s| s.success())
-    };
-    LAUNCHERS.iter().find(works).copied().ok_or_else(|| {
-        "network namespaces need root, sudo without a password or user namespaces".to_owned()
-    })
-}
-
-/// Replaces this process by the same command in new namespaces. Returns `Ok` only in that new
-/// process.
-pub fn enter_namespaces() -> Result<(), String> {
-    if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
-        return prepare_namespaces().map_err(|e| format!("prepare the namespaces: {e}"));
-    }
-    let exe = std::env::current_exe().map_err(|e| e.to_string())?;
-    let mut command = launcher_command(find_launcher()?);
-    command.arg(exe).args(std::env::args_os().skip(1)).env(IN_NAMESPACE_VAR, "1");
-    Err(command.exec().to_string())
-}
-
-fn launcher_command(launcher: &[&str]) -> Command {
-    let mut command = Command::new(launcher.first().copied().unwrap_or("unshare"));
-    command.args(launcher.get(1..).unwrap_or_default()).env("PATH", path_with_sbin());
-    command
-}
-
-/// Mounts a tmpfs, so that a slow disk cannot stall the nodes. The mount ends with the process.
-pub fn mount_tmpfs(dir: &Path) -> io::Result<()> {
-    run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", &dir.to_string_lossy()], "")
-}
-
-/// `ip` and `nft` may be in directories that only root has in `PATH`.
-fn path_with_sbin() -> OsString {
-    let mut path = std::env::var_os("PATH").unwrap_or_default();
-    path.push(":/usr/sbin:/sbin");
-    path
-}
-
-/// Mounts a private `/run`. The names of network namespaces are files in `/run/netns`, so other
-/// runs would otherwise see ours.
-fn prepare_namespaces() -> io::Result<()> {
-    // Every pod has a copy of the mounts. Unless those follow ours, a disk whose power was cut stays
-    // mounted in the other pods, and never works again.
-    run_program("mount", &["--make-rshared", "/"], "")?;
-    run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
-    std::fs::create_dir_all("/run/netns")
 }
 
 /// The links of one hive and its second site, which are removed on drop. Only one can exist at a
@@ -123,7 +44,6 @@ impl VirtualNetwork {
     pub fn new() -> io::Result<Self> {
         let network = Self { faults: Arc::default(), hosts: Mutex::default(), next_host: 1.into() };
         run_ip(&[
-            "link set lo up".into(),
             "netns add bridge".into(),
             "-n bridge link add br0 type bridge forward_delay 0".into(),
             "-n bridge link set br0 up".into(),
