@@ -12,10 +12,10 @@
 use std::time::Instant;
 
 use hive_cluster::slots::{layout, slot_of};
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of};
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of};
 use crate::support::table::Table;
 use crate::{add_pairs, options, wait_until_ready};
 

@@ -17,10 +17,10 @@
 use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{Cluster, LIMIT, key_of};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 
-use crate::harness::{Cluster, LIMIT, key_of};
 use crate::support::millis;
 use crate::support::table::Table;
 use crate::{add_pairs, options};

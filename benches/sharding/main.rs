@@ -13,9 +13,6 @@
 
 mod data;
 mod failovers;
-#[allow(dead_code)]
-#[path = "../../tests/redis_cluster/harness.rs"]
-mod harness;
 mod nodes;
 #[path = "../support/mod.rs"]
 mod support;
@@ -23,9 +20,9 @@ mod support;
 use std::time::Duration;
 
 use clap::Parser;
-use harness::{Cluster, LIMIT};
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::HTTP_PORT;
+use hive_test_support::cluster::{Cluster, LIMIT};
 use hive_test_support::{http, wait};
 use support::table::{Table, median};
 
@@ -64,7 +61,7 @@ fn add_pairs(
 }
 
 fn options(env: &[&str]) -> LocalClusterOptions {
-    let options = harness::options_with_default_limits(env);
+    let options = hive_test_support::cluster::options_with_default_limits(env);
     let options = options.expect("tests/servers installs the server");
     LocalClusterOptions { nodes_per_shard: 2, addresses: 8, ..options }
 }

@@ -11,9 +11,9 @@
 use std::time::{Duration, Instant};
 
 use hive_local::cluster::LocalClusterOptions;
+use hive_test_support::cluster::Cluster;
 
 use crate::failovers::{EVERYSEC, Fault, kill_sidecars, outage};
-use crate::harness::Cluster;
 use crate::support::table::Table;
 use crate::support::usage::{cpu_seconds, resident_kib};
 use crate::{add_pairs, options, wait_until_ready};

@@ -14,14 +14,13 @@ use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::{ClusterStatus, STATUS_PATH};
 use hive_local::nodes::{HTTP_PORT, REDIS_PORT};
 use hive_test_support::client::ClientConfig;
+use hive_test_support::cluster::{Cluster, key_of, metric_in};
 use hive_test_support::files::{repo_root, temp_dir};
 use hive_test_support::http;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::send;
 use serde_json::json;
-
-use crate::harness::{Cluster, key_of, metric_in};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

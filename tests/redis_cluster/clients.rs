@@ -16,14 +16,13 @@ use std::time::{Duration, Instant};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::certificates::CertificateAuthority;
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, options};
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::namespaces::{isolate, replace_system_file, set_firewall_and_nat};
 use hive_test_support::process::{ChildGuard, run_for_stdout};
 use hive_test_support::{http, wait};
 use rcgen::CertificateParams;
-
-use crate::harness::{Cluster, LIMIT, VOLUMES, options};
 
 const PYTHON_PAGE: &str = include_str!("../../docs/connect/python.md");
 const JAVASCRIPT_PAGE: &str = include_str!("../../docs/connect/javascript.md");

@@ -4,12 +4,11 @@ use std::process::Command;
 
 use hive_cluster::status::ClusterStatus;
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, options};
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
-
-use crate::harness::{Cluster, LIMIT, VOLUMES, options};
 
 /// Runs a command as from another machine: it has only the address of a node.
 fn run_remotely(cluster: &Cluster, node: usize, args: &[&str]) -> (i32, String) {
@@ -92,7 +91,7 @@ fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
 #[ignore = "a part of `tests/run all`"]
 fn a_master_that_a_person_has_chosen_is_not_moved_to_spread_the_masters() {
     let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::new(crate::harness::with_node_timeout(options, 2000));
+    let mut cluster = Cluster::new(hive_test_support::cluster::with_node_timeout(options, 2000));
     for node in &mut cluster.nodes {
         node.machine = ((node.shard + u16::from(!node.name.ends_with("-0"))) % 3).to_string();
     }

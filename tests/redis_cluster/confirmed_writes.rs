@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::cluster::{
+    Cluster, EVERYSEC_VOLUMES, LIMIT, key_of, options_with_default_limits, with_node_timeout,
+};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::wait;
 
 use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof, rewrite_aof, wait_for_info};
-use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, LIMIT, key_of, options_with_default_limits, with_node_timeout,
-};
 
 /// Longer than the master needs to return and reopen, also on a busy machine.
 const REWRITE_TIME: Duration = Duration::from_secs(15);

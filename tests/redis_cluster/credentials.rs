@@ -5,12 +5,11 @@ use hive_cluster::status::NodeState;
 use hive_status::problem::Code;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, Identity};
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::cluster::{Cluster, VOLUMES, options, state_of};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use redis::{ClientTlsConfig, TlsCertificates};
-
-use crate::harness::{Cluster, VOLUMES, options, state_of};
 
 const SHOP: &str = "user shop on >sesame ~* +@all -acl\n";
 

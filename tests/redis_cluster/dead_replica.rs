@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use hive_test_support::wait;
-
-use crate::harness::{
+use hive_test_support::cluster::{
     Cluster, EVERYSEC_VOLUMES, key_of, options_with_default_limits, with_node_timeout,
 };
+use hive_test_support::wait;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A master needs about ten node timeouts without its replica.

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::cluster::{Cluster, options, with_node_timeout};
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::wait;
 use redis::{Connection, FromRedisValue};
-
-use crate::harness::{Cluster, options, with_node_timeout};
 
 /// The regular renewal, once in a node timeout, must not be what passes these tests.
 const NODE_TIMEOUT_MS: u32 = 60_000;

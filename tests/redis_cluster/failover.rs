@@ -8,14 +8,13 @@ use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::NodeState;
 use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, key_of, options, state_of, wait_for_writes, with_node_timeout,
+};
 use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::wait;
 use hive_test_support::writer::WriteHistory;
-
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, key_of, options, state_of, wait_for_writes, with_node_timeout,
-};
 
 /// The node timeout outlasts the test, so Cluster alone would never fail over.
 #[test]

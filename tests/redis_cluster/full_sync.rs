@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use hive_local::nodes::{NodePart, REDIS_PORT};
+use hive_test_support::cluster::{Cluster, key_of};
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::wait;
-
-use crate::harness::{Cluster, key_of};
 
 /// The default of `--side-port`, on which a Redis listens until it is open.
 const SIDE_PORT: u16 = 6378;

@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{Cluster, VOLUMES, options};
 use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::wait;
-
-use crate::harness::{Cluster, VOLUMES, options};
 
 #[test]
 fn a_bad_flag_is_named_with_its_cure() {

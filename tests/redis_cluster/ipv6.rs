@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use hive_cluster::status::ClusterStatus;
 use hive_local::nodes::{HTTP_PORT, REDIS_PORT};
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::prerequisites::has_program;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::{http, wait};
-
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
 
 fn address(node: usize) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, node as u16 + 1)

@@ -6,15 +6,15 @@ use hive_cluster::status::NodeState;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, state_of,
+    with_node_timeout,
+};
 use hive_test_support::files::{copy_dir, repo_root, temp_dir};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 
 use crate::full_sync::{rewrite_aof, wait_for_info};
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, state_of,
-    with_node_timeout,
-};
 
 /// The beginning of each row of the manual's table, with the file and the name of its test.
 const TESTS_OF_ROWS: [(&str, &str, &str); 14] = [

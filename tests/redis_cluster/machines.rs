@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::ClusterStatus;
 use hive_status::problem::Code;
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, key_of, options_with_default_limits, with_node_timeout,
+};
 use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::redis_server::info_value;
 use hive_test_support::wait;
 
 use crate::audit::Audit;
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, key_of, options_with_default_limits, with_node_timeout,
-};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The machine of each of two nodes in four shards.

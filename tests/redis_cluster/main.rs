@@ -20,7 +20,6 @@ mod dead_replica;
 mod election_timer;
 mod failover;
 mod full_sync;
-mod harness;
 mod inputs;
 mod ipv6;
 mod losses;

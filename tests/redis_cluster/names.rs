@@ -9,12 +9,11 @@ use std::time::Duration;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
 use hive_test_support::client::ClientConfig;
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options};
 use hive_test_support::redis_server::send;
 use hive_test_support::servers::find_server;
 use hive_test_support::{http, wait};
 use redis::Value;
-
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
 
 const NO_TTL: &str = "HIVE_HOSTNAME_TTL=0s";
 

@@ -9,14 +9,13 @@ use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::client::ClientConfig;
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options, state_of};
 use hive_test_support::files::temp_dir;
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::{ChildGuard, exe, stretched_limits};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::servers::find_server;
 use hive_test_support::{http, wait};
-
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options, state_of};
 
 #[track_caller]
 fn wait_for_page(cluster: &Cluster, node: usize, path: &str, expected: &str) {

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, options_with_default_limits, variable, wait_for_writes,
+    with_node_timeout,
+};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::info_value;
@@ -13,10 +17,6 @@ use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 
 use crate::audit::Audit;
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, options_with_default_limits, variable, wait_for_writes,
-    with_node_timeout,
-};
 
 /// The state of one shard when the power fails.
 #[derive(Clone, Copy, Debug, PartialEq)]

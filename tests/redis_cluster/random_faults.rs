@@ -7,10 +7,12 @@
 use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{
+    Cluster, VOLUMES, options_with_default_limits, variable, wait_for_writes,
+};
 use hive_test_support::rng::Rng;
 
 use crate::audit::Audit;
-use crate::harness::{Cluster, VOLUMES, options_with_default_limits, variable, wait_for_writes};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::cluster::{
+    Cluster, EVERYSEC_VOLUMES, key_of, options_with_default_limits, variable, wait_for_writes,
+    with_node_timeout,
+};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup, WriterOptions};
 
 use crate::full_sync::{Cause, force_full_sync};
-use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, key_of, options_with_default_limits, variable, wait_for_writes,
-    with_node_timeout,
-};
 
 const WRITERS: usize = 2;
 /// A slow rewrite lasts this much longer than the fault, so the master returns before its end.

@@ -10,6 +10,9 @@ use hive_cluster::slots::{SLOT_COUNT, layout};
 use hive_cluster::table::Table;
 use hive_local::cluster::LocalClusterOptions;
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, key_of, options, wait_for_writes, with_node_timeout,
+};
 use hive_test_support::dns::{FakeDns, Zone};
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::code_blocks;
@@ -22,10 +25,6 @@ use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterOptions};
 use redis::Value;
 use tokio::runtime::Runtime;
-
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, key_of, options, wait_for_writes, with_node_timeout,
-};
 
 const PASSWORD: &str = "0123456789abcdef";
 

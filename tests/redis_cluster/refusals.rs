@@ -5,13 +5,13 @@ use hive_cluster::slots::SLOT_COUNT;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_status::problem::Code;
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options};
 use hive_test_support::files::temp_dir;
 use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{http, wait};
 
 use crate::audit::Audit;
-use crate::harness::{Cluster, LIMIT, VOLUMES, key_of, options};
 
 #[test]
 #[ignore = "a part of `tests/run all`"]

@@ -7,14 +7,13 @@ use hive_cluster::slots::slot_of;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
+use hive_test_support::cluster::{
+    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, with_node_timeout,
+};
 use hive_test_support::files::temp_dir;
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::ConnectionLike;
-
-use crate::harness::{
-    Cluster, LIMIT, VOLUMES, key_of, options, options_with_default_limits, with_node_timeout,
-};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
 

@@ -7,17 +7,16 @@ use hive_cluster::slots::{SLOT_COUNT, layout};
 use hive_cluster::table::Table;
 use hive_local::nodes::NodePart;
 use hive_test_support::chaos::disk::Disk;
+use hive_test_support::cluster::{
+    Cluster, EVERYSEC_VOLUMES, LIMIT, VOLUMES, options_with_default_limits, variable,
+    with_node_timeout,
+};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::{info_value, send};
 use hive_test_support::rng::Rng;
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::Connection;
-
-use crate::harness::{
-    Cluster, EVERYSEC_VOLUMES, LIMIT, VOLUMES, options_with_default_limits, variable,
-    with_node_timeout,
-};
 
 const OLD_KEYS: usize = 6000;
 /// A resize has about 16 batches, and up to three of them pass for each cut.

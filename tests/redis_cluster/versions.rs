@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
+use hive_test_support::cluster::{
+    Cluster, EVERYSEC_VOLUMES, VOLUMES, options, options_with_default_limits,
+};
 use hive_test_support::files::copy_dir;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::releases::{find_release, release_to_record, released_exe, stored_by};
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
-
-use crate::harness::{Cluster, EVERYSEC_VOLUMES, VOLUMES, options, options_with_default_limits};
 
 /// The releases that have Redis Cluster.
 const RELEASES: [&str; 3] = ["5962851e", "f4eac048", "5c09dc77"];

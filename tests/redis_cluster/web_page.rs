@@ -2,8 +2,7 @@
 
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::browser::Browser;
-
-use crate::harness::{Cluster, options};
+use hive_test_support::cluster::{Cluster, options};
 
 #[track_caller]
 fn wait_for_text(browser: &mut Browser, selector: &str, text: &str) {

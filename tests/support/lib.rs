@@ -4,6 +4,7 @@
 //! - Settings of every part of a node: [`settings`].
 //! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces. Both use
 //!   [`agreement`] and [`node_logs`].
+//! - A whole Redis Cluster as processes: [`cluster`].
 //! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
 //! - Single servers: [`servers`], [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
@@ -19,6 +20,7 @@ pub mod certificates;
 pub mod chaos;
 pub mod client;
 pub mod clock;
+pub mod cluster;
 pub mod dns;
 pub mod dropping_server;
 pub mod fake_redis;

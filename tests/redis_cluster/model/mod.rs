@@ -19,13 +19,12 @@ use hive_cluster::report::{RedisState, Refusal};
 use hive_cluster::rules::{Action, Wait};
 use hive_cluster::slots::layout;
 use hive_cluster::table::Health;
+use hive_test_support::cluster::variable;
 use hive_test_support::rng::Rng;
 
 use self::disk::{Aof, Storage};
 use self::redis::AofState;
 use self::world::{MAX_REPLICA_AGE, SECOND, World};
-
-use crate::harness::variable;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {

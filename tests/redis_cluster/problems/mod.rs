@@ -13,12 +13,12 @@ use hive_cluster::status::ClusterStatus;
 use hive_cluster::table::Health;
 use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, Problem};
+use hive_test_support::cluster::{Cluster, VOLUMES, options};
 use hive_test_support::servers::find_server;
 use serde_json::json;
 
 use self::reports::Reports;
 use self::servers::{give_file, send_to_first, spoil_file, start_first};
-use crate::harness::{Cluster, VOLUMES, options};
 use crate::{confirmed_writes, credentials, losses, refusals, resize};
 
 enum Provocation {

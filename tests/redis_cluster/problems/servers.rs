@@ -7,13 +7,12 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::certificates::{CertFiles, CertificateAuthority};
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::cluster::{Cluster, LIMIT, key_of, options};
 use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::send;
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
 use redis::{RedisResult, Value};
-
-use crate::harness::{Cluster, LIMIT, key_of, options};
 
 /// Writes a file, and names it in a variable of all nodes.
 pub fn give_file(cluster: &mut Cluster, variable: &str, content: &str) {

@@ -14,17 +14,18 @@ use hive_cluster::table::Table;
 use hive_local::cluster::{LocalCluster, LocalClusterOptions};
 use hive_local::nodes::{HTTP_PORT, NodePart, REDIS_PORT};
 use hive_status::problem::Code;
-use hive_test_support::chaos::disk::Disk;
-use hive_test_support::client::ClientConfig;
-use hive_test_support::node_logs::check_logs;
-use hive_test_support::prerequisites::skip;
-use hive_test_support::process::{combined_output, exe, run_command, stretched_limits};
-use hive_test_support::redis_server::{info_value, send};
-use hive_test_support::rng::Rng;
-use hive_test_support::servers::{find_server, major_version};
-use hive_test_support::writer::{Writer, WriterOptions};
-use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult, Value};
+
+use crate::chaos::disk::Disk;
+use crate::client::ClientConfig;
+use crate::node_logs::check_logs;
+use crate::prerequisites::skip;
+use crate::process::{combined_output, exe, run_command, stretched_limits};
+use crate::redis_server::{info_value, send};
+use crate::rng::Rng;
+use crate::servers::{find_server, major_version};
+use crate::writer::{Writer, WriterOptions};
+use crate::{http, wait};
 
 /// Cluster has delays of its own of several node timeouts, and a resize has many steps.
 pub const LIMIT: Duration = Duration::from_secs(90);
