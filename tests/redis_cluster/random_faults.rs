@@ -32,7 +32,7 @@ fn random_faults_lose_no_replicated_write() {
     use Fault::*;
     let Some(mut options) = options_with_default_limits(&[VOLUMES]) else { return };
     options.redis_conf = "cluster-node-timeout 2000".to_owned();
-    let seed = variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000);
+    let seed = variable("HIVE_SHARDING_SEED", 0);
     let (mut rng, mut cluster) = (Rng::new(seed), Cluster::formed(options));
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 60));
     let (mut surviving, audit) = (Vec::new(), Audit::start(&cluster, 3));

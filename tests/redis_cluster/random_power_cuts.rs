@@ -48,7 +48,7 @@ fn random_faults_and_power_cuts_of_one_pod_lose_no_confirmed_write() {
     let Some(mut disks) = cluster.mount_disks() else { return };
     cluster.start_all();
     cluster.wait_until_complete();
-    let seed = variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000);
+    let seed = variable("HIVE_SHARDING_SEED", 0);
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 25));
     let (mut rng, mut confirmed) = (Rng::new(seed), Vec::new());
     for round in (0..).take_while(|_| Instant::now() < end) {

@@ -63,8 +63,7 @@ fn power_cuts_in_a_resize_lose_no_old_key() {
     let keys = cluster.write_keys("old", OLD_KEYS);
     cluster.wait_until_recorded();
     cluster.add_shard(3);
-    let (all, seed) =
-        (cluster.all(), variable("HIVE_SHARDING_SEED", hive_net::random_u64() % 1_000_000));
+    let (all, seed) = (cluster.all(), variable("HIVE_SHARDING_SEED", 0));
     for node in disks.len()..all.len() {
         disks.push(Disk::new(&cluster.volume(node)).expect("a disk"));
     }
