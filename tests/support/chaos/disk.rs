@@ -78,12 +78,10 @@ impl Disk {
         disk.cut_power()?;
         drop(file);
         disk.remount()?;
-        match fs::metadata(path)?.len() {
-            1000 => Ok(()),
-            length => {
-                Err(io::Error::other(format!("{length} bytes are left, of 1000 synced ones")))
-            }
-        }
+        // Under load, the kernel may have written some of the other bytes by itself.
+        let length = fs::metadata(path)?.len();
+        assert!((1000..101_000).contains(&length), "a power cut has left {length} bytes");
+        Ok(())
     }
 
     fn mount(&self) -> io::Result<()> {
