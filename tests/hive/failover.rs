@@ -4,22 +4,17 @@
 //! These hives have timeouts of a minute. So each test also shows that the nodes notice a death by
 //! its closed connections, without waiting for a timeout.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, write_keys};
-use hive_test_support::process::StopOnDrop;
 use hive_test_support::wait;
-use hive_test_support::writer::{Writer, WriterGroup};
-use redis::{Connection, RedisResult};
+use hive_test_support::writer::{WriteCommand, Writer, WriterGroup, WriterOptions};
 
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};
 use crate::helpers::servers::{
-    SILENT_LOAD_REASON, SLOW_KEY_COUNT, SLOW_LOAD_ARGS, open, query, speed_up_loading,
+    SILENT_LOAD_REASON, SLOW_KEY_COUNT, SLOW_LOAD_ARGS, open, speed_up_loading,
     wait_for_loading_redis, write_keys_at_once,
 };
 use crate::helpers::switchover::switch_over_to;
@@ -243,58 +238,20 @@ fn the_master_dies_while_the_only_replica_loads() {
     assert_has_keys(&hive, 1, &[1, 2], &keys);
 }
 
-/// The oldest node is killed and started empty twenty times, while a client reads and rewrites 26
-/// keys. No key may return to a value older than one that a replica has confirmed.
+/// The oldest node is killed and started empty twenty times. No write that a replica has confirmed
+/// may be lost.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn confirmed_writes_survive_twenty_restarts_of_the_oldest_node() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
-    let (login, addrs) = (hive.login(), [1, 2, 3].map(|host| hive.write_addr(host)));
-    let (stop, mut writer) = (AtomicBool::new(false), AlphabetWriter::default());
-    thread::scope(|scope| {
-        let _stop = StopOnDrop(&stop);
-        let writing = scope.spawn(|| {
-            for addr in addrs.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
-                // Failovers break connections.
-                if login.connect(*addr).and_then(|mut it| writer.rewrite_all(&mut it)).is_err() {
-                    thread::sleep(Duration::from_millis(5));
-                }
-            }
-        });
-        for round in 0..20 {
-            let oldest = 1 + round % 3;
-            hive.kill(oldest, NodePart::Both);
-            hive.restart(oldest, NodePart::Both);
-            hive.wait_until_stable();
-            assert!(!writing.is_finished(), "a write was lost in round {round}");
-        }
-    });
-    assert_eq!(writer.confirmed.len(), 26, "a key was never confirmed");
-    writer.rewrite_all(&mut open(&hive, addrs[0])).expect("the stable hive accepts writes");
-}
-
-/// The only writer of the keys `a` to `z`. Each value is larger than all earlier ones.
-#[derive(Default)]
-struct AlphabetWriter {
-    /// The newest value of each key that a replica has confirmed.
-    confirmed: BTreeMap<char, u64>,
-    last_value: u64,
-}
-
-impl AlphabetWriter {
-    /// Reads and rewrites every key. Panics if a key is older than its confirmed value.
-    fn rewrite_all(&mut self, connection: &mut Connection) -> RedisResult<()> {
-        for key in 'a'..='z' {
-            let found: Option<u64> = query(connection, &format!("GET {key}"))?;
-            let confirmed = self.confirmed.get(&key).copied();
-            assert!(found >= confirmed, "{key} is {found:?}, but {confirmed:?} was confirmed");
-            self.last_value += 1;
-            query::<()>(connection, &format!("SET {key} {}", self.last_value))?;
-            if query::<u64>(connection, "WAIT 1 50")? > 0 {
-                self.confirmed.insert(key, self.last_value);
-            }
-            thread::sleep(Duration::from_millis(1));
-        }
-        Ok(())
+    let options = WriterOptions::for_hive(&hive, &[1, 2, 3].map(|host| hive.write_addr(host)));
+    let options = WriterOptions { command: WriteCommand::SetAndWait, ..options };
+    let writer = Writer::start_with("confirmed", options);
+    for oldest in (1..=3).cycle().take(20) {
+        hive.kill(oldest, NodePart::Both);
+        hive.restart(oldest, NodePart::Both);
+        hive.wait_until_stable();
+        writer.wait_for(1);
     }
+    assert_has_keys(&hive, 1, &[1, 2, 3], &writer.stop().acked);
 }

@@ -5,7 +5,7 @@
 //! - Whole hives as processes: [`hive`], and [`chaos`] in network namespaces. Both use
 //!   [`agreement`] and [`node_logs`].
 //! - A whole Redis Cluster as processes: [`cluster`].
-//! - Clients: [`client`], [`keys`], [`writer`], [`http`], [`browser`].
+//! - Clients: [`client`], [`service`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
 //! - Single servers: [`servers`], [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`namespaces`], [`certificates`],
@@ -44,6 +44,7 @@ pub mod releases;
 pub mod resp_reference;
 pub mod rng;
 pub mod servers;
+pub mod service;
 pub mod settings;
 pub mod wait;
 pub mod writer;

@@ -12,6 +12,7 @@ use redis::{Connection, ErrorKind, RedisError, RedisResult};
 
 use crate::client::ClientConfig;
 use crate::hive::TestHive;
+use crate::service::{Endpoints, ServiceClient};
 use crate::wait;
 
 /// With [`WriterOptions::expiring_keys`], one in this many writes follows a key that expires.
@@ -34,9 +35,7 @@ pub struct Writer {
 /// Where and how a [`Writer`] writes. Tests override fields of [`WriterOptions::new`].
 #[derive(Clone)]
 pub struct WriterOptions {
-    /// Returns the address for the writer's n-th connection, counted from 0. If it returns `None`,
-    /// the attempt counts as failed.
-    pub endpoints: Arc<dyn Fn(usize) -> Option<SocketAddr> + Send + Sync>,
+    pub endpoints: Endpoints,
     pub client: ClientConfig,
     pub command: WriteCommand,
     /// Whether [`WriteCommand::Set`] also sets keys that expire, which are not remembered.
@@ -54,6 +53,8 @@ pub struct WriterOptions {
 pub enum WriteCommand {
     /// Sets a new key `NAME:NUMBER` each time, and remembers the keys.
     Set,
+    /// Like `Set`, but a write fails unless `WAIT` reports it on a replica.
+    SetAndWait,
     /// Increments the key `NAME`, and remembers the results.
     Incr,
 }
@@ -70,9 +71,8 @@ pub enum Reconnect {
 impl WriterOptions {
     /// Writes through the first of `addrs`, and through the next one after each error.
     pub fn new(addrs: &[SocketAddr]) -> Self {
-        let addrs = addrs.to_vec();
         Self {
-            endpoints: Arc::new(move |number| addrs.get(number % addrs.len().max(1)).copied()),
+            endpoints: Endpoints::new(addrs),
             client: ClientConfig::default(),
             command: WriteCommand::Set,
             expiring_keys: false,
@@ -118,13 +118,37 @@ impl Writer {
 
     /// Starts a writer and returns at once, for servers that cannot answer yet.
     pub fn spawn(name: &str, options: WriterOptions) -> Self {
-        let mut client = EndpointClient {
-            options: options.clone(),
-            connection: None,
-            connections_opened: 0,
-            sets: 0,
-        };
-        Self::spawn_with_client(name, options, move |key| client.write(key))
+        Self::spawn_at(name, options, 0)
+    }
+
+    fn spawn_at(name: &str, options: WriterOptions, turn: usize) -> Self {
+        let WriterOptions { command, expiring_keys, reconnect, .. } = options;
+        let mut client = ServiceClient::new(&options.endpoints, &options.client, turn);
+        let mut sets = 0_usize;
+        Self::spawn_with_client(name, options, move |key| {
+            let attempt = client.run(|connection| {
+                if command == WriteCommand::Incr {
+                    return redis::cmd("INCR").arg(key).query(connection);
+                }
+                sets += 1;
+                if expiring_keys && sets.is_multiple_of(WRITES_PER_EXPIRING_KEY) {
+                    let number = sets / WRITES_PER_EXPIRING_KEY;
+                    set_expiring_key(connection, &format!("{key}:expiring"), number)?;
+                }
+                redis::cmd("SET").arg(key).arg("1").exec(connection)?;
+                if command == WriteCommand::SetAndWait
+                    && redis::cmd("WAIT").arg((1, 50)).query::<u8>(connection)? == 0
+                {
+                    return Err((ErrorKind::Io, "no replica has confirmed the write").into());
+                }
+                Ok(key.to_owned())
+            });
+            let (addr, acked) = attempt.ok_or((ErrorKind::Io, "no endpoint is ready"))?;
+            if acked.is_ok() && reconnect == Reconnect::ForEveryWrite {
+                client.reconnect_at(client.turn() + 1);
+            }
+            Ok((acked?, addr))
+        })
     }
 
     /// Like [`Self::spawn`], for a client that finds its servers by itself. `write` makes one
@@ -208,11 +232,7 @@ impl WriterGroup {
 
     /// Starts `count` writers of the keys `name:WRITER:NUMBER`, and returns at once.
     pub fn spawn(name: &str, options: &WriterOptions, count: usize) -> Self {
-        let spawn = |id: usize| {
-            let shared = Arc::clone(&options.endpoints);
-            let endpoints = Arc::new(move |number| shared(id + number));
-            Writer::spawn(&format!("{name}:{id}"), WriterOptions { endpoints, ..options.clone() })
-        };
+        let spawn = |id| Writer::spawn_at(&format!("{name}:{id}"), options.clone(), id);
         Self((0..count).map(spawn).collect())
     }
 
@@ -342,7 +362,7 @@ impl<F: FnMut(&str) -> RedisResult<(String, SocketAddr)>> WriterTask<F> {
     fn write_with_retries(&mut self, number: u64, history: &mut WriteHistory) {
         let started = Instant::now();
         let key = match self.options.command {
-            WriteCommand::Set => format!("{}:{number}", self.name),
+            WriteCommand::Set | WriteCommand::SetAndWait => format!("{}:{number}", self.name),
             WriteCommand::Incr => self.name.clone(),
         };
         loop {
@@ -365,46 +385,6 @@ impl<F: FnMut(&str) -> RedisResult<(String, SocketAddr)>> WriterTask<F> {
                 return history.abandoned.push(format!("{}:{number}: {error}", self.name));
             }
         }
-    }
-}
-
-/// The client that connects to [`WriterOptions::endpoints`].
-struct EndpointClient {
-    options: WriterOptions,
-    connection: Option<(Connection, SocketAddr)>,
-    connections_opened: usize,
-    sets: usize,
-}
-
-impl EndpointClient {
-    /// Makes one attempt. An error closes the connection, because a late reply on it would be taken
-    /// for the reply to the next write.
-    fn write(&mut self, key: &str) -> RedisResult<(String, SocketAddr)> {
-        let (mut connection, addr) = match self.connection.take() {
-            Some(open) => open,
-            None => {
-                let addr = (self.options.endpoints)(self.connections_opened);
-                self.connections_opened += 1;
-                let addr = addr.ok_or((ErrorKind::Io, "no endpoint is ready"))?;
-                (self.options.client.connect(addr)?, addr)
-            }
-        };
-        let acked = match self.options.command {
-            WriteCommand::Set => {
-                self.sets += 1;
-                if self.options.expiring_keys && self.sets.is_multiple_of(WRITES_PER_EXPIRING_KEY) {
-                    let number = self.sets / WRITES_PER_EXPIRING_KEY;
-                    set_expiring_key(&mut connection, &format!("{key}:expiring"), number)?;
-                }
-                redis::cmd("SET").arg(key).arg("1").exec(&mut connection)?;
-                key.to_owned()
-            }
-            WriteCommand::Incr => redis::cmd("INCR").arg(key).query(&mut connection)?,
-        };
-        if self.options.reconnect != Reconnect::ForEveryWrite {
-            self.connection = Some((connection, addr));
-        }
-        Ok((acked, addr))
     }
 }
 

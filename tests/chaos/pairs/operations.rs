@@ -8,8 +8,10 @@ use hive_test_support::chaos::history::ClientHistory;
 use hive_test_support::chaos::hive::{ChaosHive, PlainServer};
 use hive_test_support::chaos::membership::Membership;
 use hive_test_support::chaos::monitor::CANARY_KEY;
-use hive_test_support::chaos::workload::{Workload, WriteService};
+use hive_test_support::chaos::network::write_addr;
+use hive_test_support::chaos::workload::Workload;
 use hive_test_support::chaos::{network, now_us};
+use hive_test_support::service::Endpoints;
 use hive_test_support::wait;
 use redis::Connection;
 
@@ -136,7 +138,8 @@ fn restore(it: &mut Scenario) -> Attempt {
 fn import(it: &mut Scenario) -> Attempt {
     let (old, digest) = start_server_with_new_data(it)?;
     let (client, load_config) = (&it.chaos.hive.client, it.chaos.load_config);
-    let mut old_load = Workload::start(&WriteService::only(old.host), client, load_config);
+    let mut old_load =
+        Workload::start(&Endpoints::new(&[write_addr(old.host)]), client, load_config);
     let (address, ca_flag) = source_address(&it.chaos.hive, old.host, "--ca-file");
     let mut start = vec!["import", "start", &address, "--replace"];
     start.extend(ca_flag.as_deref());
@@ -478,7 +481,7 @@ pub fn add_pod(it: &mut Scenario, with_fault: bool) -> StepResult {
 /// the signal after the sidecar has exited.
 fn stop_pod(it: &mut Scenario, host: u8) -> StepResult {
     it.replaced_pods = vec![host];
-    it.chaos.hive.service.remove(host);
+    it.chaos.hive.service.remove(write_addr(host));
     for part in [NodePart::Sidecar, NodePart::Redis] {
         it.chaos.hive.terminate(host, part)?;
         let description = format!("{part:?} of {host} stops");

@@ -1,13 +1,11 @@
 //! Applications that write through a Service, and repeat a write that fails.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use hive_test_support::client::{Auth, ClientConfig};
+use hive_test_support::service::Endpoints;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{WriteHistory, WriterGroup, WriterOptions};
-
-use super::network::Endpoints;
 
 /// The short timeout for connecting leaves time to try another pod if one has vanished.
 pub fn application_client(password: &str) -> ClientConfig {
@@ -24,12 +22,10 @@ pub fn start_applications(
     count: usize,
     name: &str,
     service: &Endpoints,
-    port: u16,
     password: &str,
 ) -> WriterGroup {
-    let service = service.clone();
     let options = WriterOptions {
-        endpoints: Arc::new(move |number| service.pick(number, port)),
+        endpoints: service.clone(),
         // A pod that loses its network first resets no connection. Only the timeout ends a write to it.
         client: ClientConfig { timeout: TIMEOUT / 4, ..application_client(password) },
         write_interval: Duration::from_millis(2),

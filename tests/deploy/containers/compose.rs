@@ -10,12 +10,12 @@ use hive_test_support::keys::{missing_keys, write_replicated};
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::service::Endpoints;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, wait};
 use serde_json::Value;
 
 use super::applications::{application_client, start_applications, stop_applications};
-use super::network::Endpoints;
 use super::podman::ContainerEngine;
 use super::{images, podman};
 use crate::checkout::read_file;
@@ -125,9 +125,8 @@ fn compose_starts_three_nodes_that_fail_over() {
     let mut first = client.connect(at(7000 + others[0])).expect("a connection");
     let mut expected_keys = write_replicated(&mut first, "before", 1, 2);
 
-    let service = Endpoints::default();
-    service.add(std::net::Ipv4Addr::LOCALHOST);
-    let clients = start_applications(2, "compose", &service, 7000 + others[0], &password);
+    let service = Endpoints::new(&[at(7000 + others[0])]);
+    let clients = start_applications(2, "compose", &service, &password);
     clients.wait_for(50);
     compose.kill(lost);
     assert_ne!(compose.wait_for_leader(&others), lost);

@@ -1,10 +1,11 @@
 //! What a cluster provides for pods: a network, DNS for the headless Service, and the endpoints of
 //! the other Services.
 
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::{Ipv4Addr, SocketAddrV4};
 
+use hive_local::nodes::PROXY_PORT;
 use hive_test_support::dns::ServiceDns;
+use hive_test_support::service::Endpoints;
 use serde_json::Value;
 
 use super::podman::ContainerEngine;
@@ -59,31 +60,7 @@ impl ClusterNetwork {
 
     /// Removes a deleted pod from DNS and from the Services.
     pub fn unpublish(&self, ip: Ipv4Addr) {
-        self.ready.remove(ip);
+        self.ready.remove((ip, PROXY_PORT).into());
         self.dns.unlist(ip);
-    }
-}
-
-/// The pods to which a Service leads. Clones share the list.
-#[derive(Clone, Default)]
-pub struct Endpoints(Arc<Mutex<Vec<Ipv4Addr>>>);
-
-impl Endpoints {
-    pub fn add(&self, ip: Ipv4Addr) {
-        self.lock().push(ip);
-    }
-
-    pub fn remove(&self, ip: Ipv4Addr) {
-        self.lock().retain(|other| *other != ip);
-    }
-
-    /// The address for the connection with this number. Connections go to the pods in turn.
-    pub fn pick(&self, index: usize, port: u16) -> Option<SocketAddr> {
-        let all = self.lock();
-        Some((*all.get(index % all.len().max(1))?, port).into())
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Ipv4Addr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -59,7 +59,7 @@ impl<'a> Cluster<'a> {
     fn add_when_ready(&mut self, pod: Pod<'a>) {
         let ready = wait::try_within("the pod is ready", 3 * TIMEOUT, || pod.is_ready());
         ready.unwrap_or_else(|message| panic!("{message}: {:?}\n{}", pod.status(), pod.log()));
-        self.network.ready.add(pod.ip);
+        self.network.ready.add((pod.ip, self.template.port("tcp-write")).into());
         self.pods.push(pod);
     }
 
@@ -78,9 +78,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn start_writers(&self, prefix: &str) -> WriterGroup {
-        let port = self.template.port("tcp-write");
-        let clients =
-            start_applications(CLIENTS, prefix, &self.network.ready, port, &self.password);
+        let clients = start_applications(CLIENTS, prefix, &self.network.ready, &self.password);
         clients.wait_for(100);
         clients
     }
@@ -91,7 +89,7 @@ impl<'a> Cluster<'a> {
 
     /// Writes keys, and waits until all replicas have them.
     fn write_keys(&self, prefix: &str, count: usize) -> Vec<String> {
-        let addr = self.network.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
+        let addr = self.network.ready.pick(0).expect("a pod");
         let mut connection =
             application_client(&self.password).connect(addr).expect("a connection");
         write_replicated(&mut connection, prefix, count, self.pods.len() - 1)
@@ -171,7 +169,7 @@ impl<'a> Cluster<'a> {
     fn replace(&mut self, index: usize) {
         let old = self.pods.remove(index);
         // Services drop a terminating pod at once, but its open connections stay.
-        self.network.ready.remove(old.ip);
+        self.network.ready.remove((old.ip, self.template.port("tcp-write")).into());
         let new = std::thread::scope(|scope| {
             let stopping = scope.spawn(|| old.terminate());
             let new = self.start_pod();

@@ -20,8 +20,8 @@ use super::disk::Disk;
 use super::membership::Membership;
 use super::monitor::Monitor;
 use super::network;
-use super::network::VirtualNetwork;
-use super::workload::{LoadConfig, Workload, WriteService};
+use super::network::{VirtualNetwork, write_addr};
+use super::workload::{LoadConfig, Workload};
 use crate::agreement::{Agreement, has_agreed_role};
 use crate::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use crate::client::ClientConfig;
@@ -31,6 +31,7 @@ use crate::hive::fetch_status;
 use crate::node_logs::find_panics;
 use crate::process::exe;
 use crate::servers::major_version;
+use crate::service::Endpoints;
 use crate::{http, wait};
 
 /// A node that does not answer a status request or a write within this time counts as not stable.
@@ -69,7 +70,7 @@ pub struct ChaosHive {
     pub network: Arc<VirtualNetwork>,
     pub dns: ServiceDns,
     pub monitor: Monitor,
-    pub service: WriteService,
+    pub service: Endpoints,
     /// The membership that new and updated pods get.
     pub membership: Membership,
     /// How clients connect to proxies and servers.
@@ -111,7 +112,7 @@ impl ChaosHive {
             dns: ServiceDns::start_on(network::CLIENTS_IP, SERVICE)?,
             monitor: Monitor::start(network.shared_faults(), client.clone()),
             network,
-            service: WriteService::default(),
+            service: Endpoints::default(),
             membership: Membership::default(),
             client,
             certificates,
@@ -159,7 +160,7 @@ impl ChaosHive {
 
     fn add_to_service(&self, host: u8) {
         if Some(host) != self.membership.witness {
-            self.service.add(host);
+            self.service.add(write_addr(host));
         }
     }
 
@@ -198,7 +199,7 @@ impl ChaosHive {
 
     /// Starts clients of the application proxy if there is one, and otherwise of the nodes.
     pub fn start_load(&self, load_config: LoadConfig) -> Workload {
-        let proxy = self.app_proxy.as_ref().map(|(host, _)| WriteService::only(*host));
+        let proxy = self.app_proxy.as_ref().map(|(host, _)| Endpoints::new(&[write_addr(*host)]));
         Workload::start(proxy.as_ref().unwrap_or(&self.service), &self.client, load_config)
     }
 
@@ -424,7 +425,7 @@ impl ChaosHive {
 
     /// Kills what still runs of a pod, and removes its address from the network and from DNS.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
-        self.service.remove(host);
+        self.service.remove(write_addr(host));
         self.monitor.remove(host);
         if let Some(mut pod) = self.nodes.remove(&host) {
             pod.node.kill(NodePart::Both);

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use hive_local::nodes::{PEER_PORT, REDIS_PORT};
+use hive_local::nodes::{PEER_PORT, PROXY_PORT, REDIS_PORT};
 
 use super::lock;
 
@@ -24,6 +24,10 @@ pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
 
 pub fn node_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, host)
+}
+
+pub fn write_addr(host: u8) -> SocketAddr {
+    (node_ip(host), PROXY_PORT).into()
 }
 
 /// A node's second address, on a link that no fault affects. The checks use it.

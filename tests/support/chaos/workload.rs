@@ -3,12 +3,11 @@
 //! [`ClientHistory`].
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hive_local::nodes::PROXY_PORT;
 use redis::{Connection, RedisResult, Value};
 
 use super::history::{
@@ -16,10 +15,11 @@ use super::history::{
     stream_numbers,
 };
 use super::registers::REGISTERS;
-use super::{lock, network, now_us, registers};
+use super::{now_us, registers};
 use crate::client::ClientConfig;
 use crate::redis_server::info_value;
 use crate::rng::Rng;
+use crate::service::{Endpoints, ServiceClient};
 use crate::settings::is_shared_mode;
 use crate::writer::set_expiring_key;
 
@@ -49,32 +49,6 @@ const REPLY_CHECKERS: u8 = 6;
 /// After this many requests a client returns to its first node. Otherwise all clients would gather
 /// at the node that had the fewest faults.
 const REBALANCE_AFTER_WRITES: u32 = 400;
-
-/// The nodes to which clients connect, like the endpoints of the write Service.
-#[derive(Clone, Default)]
-pub struct WriteService(Arc<Mutex<Vec<u8>>>);
-
-impl WriteService {
-    /// A service with one endpoint, such as an application proxy.
-    pub fn only(host: u8) -> Self {
-        Self(Arc::new(Mutex::new(vec![host])))
-    }
-
-    pub fn add(&self, host: u8) {
-        self.remove(host);
-        lock(&self.0).push(host);
-    }
-
-    /// Sends no new connections to this node. Open connections stay.
-    pub fn remove(&self, host: u8) {
-        lock(&self.0).retain(|h| *h != host);
-    }
-
-    fn pick(&self, turn: usize) -> Option<u8> {
-        let hosts = lock(&self.0);
-        if hosts.is_empty() { None } else { hosts.get(turn % hosts.len()).copied() }
-    }
-}
 
 /// The kinds and the rate of the load.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +80,7 @@ pub struct Workload {
 
 impl Workload {
     /// Starts the clients. Each workload has its own keys, so that one can follow another.
-    pub fn start(service: &WriteService, client: &ClientConfig, load_config: LoadConfig) -> Self {
+    pub fn start(service: &Endpoints, client: &ClientConfig, load_config: LoadConfig) -> Self {
         use WriterKind::{Queue, Script, Set, SlowScript, Stream, Transaction};
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let mut kinds = vec![Set; load_config.writers.into()];
@@ -172,19 +146,16 @@ impl Workload {
 
     fn spawn(
         &mut self,
-        service: &WriteService,
+        service: &Endpoints,
         turn: usize,
         job: impl FnOnce(&mut LoadClient) + Send + 'static,
     ) {
         let mut client = LoadClient {
-            service: service.clone(),
-            config: self.client.clone(),
+            service: ServiceClient::new(service, &self.client, turn),
             write_interval: self.write_interval,
             stop: Arc::clone(&self.stop),
             history: Arc::clone(&self.history),
-            endpoint_index: turn,
             errors_in_a_row: 0,
-            connection: None,
         };
         self.threads.push(std::thread::spawn(move || job(&mut client)));
     }
@@ -198,14 +169,11 @@ impl Drop for Workload {
 
 /// One client with at most one connection.
 struct LoadClient {
-    service: WriteService,
-    config: ClientConfig,
+    service: ServiceClient,
     write_interval: Duration,
     stop: Arc<AtomicBool>,
     history: Arc<ClientHistory>,
-    endpoint_index: usize,
     errors_in_a_row: u32,
-    connection: Option<(u8, Connection)>,
 }
 
 impl LoadClient {
@@ -219,32 +187,16 @@ impl LoadClient {
         &mut self,
         operation: impl FnOnce(&mut Connection) -> RedisResult<T>,
     ) -> Option<(u8, T)> {
-        let (via, mut connection) = match self.connection.take() {
-            Some(open) => open,
-            None => {
-                let via = self.service.pick(self.endpoint_index)?;
-                match self.config.connect(SocketAddr::from((network::node_ip(via), PROXY_PORT))) {
-                    Ok(connection) => (via, connection),
-                    Err(error) => return self.handle_error(via, &error),
-                }
-            }
-        };
-        match operation(&mut connection) {
-            Ok(result) => {
-                self.connection = Some((via, connection));
-                self.errors_in_a_row = 0;
-                Some((via, result))
-            }
-            Err(error) => self.handle_error(via, &error),
+        let (SocketAddr::V4(addr), result) = self.service.run(operation)? else { return None };
+        let [.., via] = addr.ip().octets();
+        if let Err(error) = &result {
+            self.history.record_error(via, error);
+            self.errors_in_a_row += 1;
+            self.pause(COUNTER_PAUSE * self.errors_in_a_row.min(MAX_BACKOFF_FACTOR));
+        } else {
+            self.errors_in_a_row = 0;
         }
-    }
-
-    fn handle_error<T>(&mut self, via: u8, error: &redis::RedisError) -> Option<T> {
-        self.history.record_error(via, error);
-        self.endpoint_index += 1;
-        self.errors_in_a_row += 1;
-        self.pause(COUNTER_PAUSE * self.errors_in_a_row.min(MAX_BACKOFF_FACTOR));
-        None
+        Some((via, result.ok()?))
     }
 
     /// Sends a write, records its acknowledgement, and returns whether there was one.
@@ -325,8 +277,7 @@ fn run_writer(client: &mut LoadClient, id: u8, kind: WriterKind) {
     let mut number = 0;
     while client.is_running() {
         if number % REBALANCE_AFTER_WRITES == 0 {
-            client.connection = None;
-            client.endpoint_index = id.into();
+            client.service.reconnect_at(id.into());
         }
         client.write_and_record(id, number, |c| write_number(c, &history, id, kind, number));
         number += 1;
@@ -444,8 +395,7 @@ fn run_counter_client(
         }
         // Readers move from node to node, so that a stale one is noticed.
         if !increment && turn % 50 == 0 {
-            client.connection = None;
-            client.endpoint_index += 1;
+            client.service.reconnect_at(client.service.turn() + 1);
         }
         client.pause(COUNTER_PAUSE);
     }
@@ -459,8 +409,7 @@ fn run_register_client(client: &mut LoadClient, id: u8) {
             return;
         }
         if number % u64::from(REBALANCE_AFTER_WRITES) == 0 {
-            client.connection = None;
-            client.endpoint_index = id.into();
+            client.service.reconnect_at(id.into());
         }
         let register = rng.between(0, REGISTERS.into()) as u8;
         let written = rng.chance(1, 2).then_some(number << 8 | u64::from(id));
@@ -485,12 +434,11 @@ fn run_reply_checker(client: &mut LoadClient, id: u8) {
             return;
         }
         if number % REBALANCE_AFTER_WRITES == 0 {
-            client.connection = None;
-            client.endpoint_index = id.into();
+            client.service.reconnect_at(id.into());
         }
         if let Some((via, Some(mismatch))) = client.with_connection(|c| checker.check_pipeline(c)) {
             client.history.record_wrong_reply(via, &mismatch);
-            client.connection = None;
+            client.service.reconnect_at(client.service.turn());
         }
         client.pause(PIPELINE_PAUSE);
     }
