@@ -14,7 +14,7 @@ use hive_test_support::client::ClientConfig;
 use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put, put_with_retry};
 use hive_test_support::ports::free_ports;
-use hive_test_support::process::{StopOnDrop, exe, raise_open_files};
+use hive_test_support::process::{StopOnDrop, exe, raise_open_files, wait_until_frozen};
 use hive_test_support::releases::first_release_exe;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, WriterGroup, WriterOptions};
@@ -28,7 +28,7 @@ use crate::helpers::commands::{
 };
 use crate::helpers::hive::{
     Hive, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT, SHORT_HOLD_TIMEOUT_FLAG, SHORT_LEASE,
-    SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, wait_until_frozen,
+    SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG,
 };
 use crate::helpers::servers::{
     first_reply_line, open, query, query_redis, wait_until_sessions_are_idle,

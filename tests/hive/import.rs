@@ -546,7 +546,7 @@ fn a_managed_server_is_dumped_and_restored() {
 fn the_way_back_lasts_over_a_restart_of_the_old_server() {
     let Some(mut hive) = hive_with_rescue_dir(2) else { return };
     let mut old = OldServer::start(&hive, &[]);
-    old.args.insert(0, write_file(&hive, "old.conf", ""));
+    old.process.flags.insert(0, write_file(&hive, "old.conf", ""));
     old.restart();
     let keys = old.fill(10);
     assert_succeeds(start_command(&hive, &old.url(), &[]));
@@ -861,7 +861,8 @@ fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
     keys.push(old.write("later"));
     wait_until_copy_has(&hive, importing_host, &keys);
     // This full sync would take 50 s.
-    old.args
+    old.process
+        .flags
         .extend(["--repl-diskless-sync", "no", "--rdb-key-save-delay", "100000"].map(String::from));
     old.restart();
     wait::until("a new full sync begins", || {

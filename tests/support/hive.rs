@@ -15,17 +15,17 @@ use hive_local::nodes::{
     HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT,
     base_sidecar_args,
 };
-use hive_local::process::ChildProcess;
 use redis::TlsCertificates;
 use serde_json::Value;
 
 use crate::agreement::{Agreement, has_agreed_role};
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
+use crate::files::temp_dir;
 use crate::node_logs::check_logs;
 use crate::prerequisites::skip;
 use crate::process::exe;
-use crate::redis_server::info_value;
+use crate::redis_server::{RedisServer, info_value};
 use crate::servers::find_redis;
 use crate::settings::forced_pool_mode;
 use crate::wait::TIMEOUT;
@@ -206,25 +206,12 @@ impl TestHive {
     /// Starts a Redis without a sidecar at the address of `host`, and waits until it has loaded the
     /// RDB `file`.
     #[track_caller]
-    pub fn start_server_from_file(&self, file: &Path, host: u8) -> ChildProcess {
-        let plain = self.dir().join(format!("plain-{host}"));
-        std::fs::create_dir(&plain).expect("a folder");
-        std::fs::copy(file, plain.join("dump.rdb")).expect("copy");
-        let options = self.options();
-        let args = [
-            "--port".to_owned(),
-            REDIS_PORT.to_string(),
-            "--bind".to_owned(),
-            self.ip(host).to_string(),
-            "--dir".to_owned(),
-            plain.to_string_lossy().into_owned(),
-        ];
-        let log = plain.join("redis.log");
-        let server = ChildProcess::start(&options.exe, &options.redis_server, args, log)
-            .expect("a plain server");
-        wait::until("the plain server has loaded", || {
-            (self.info_field(host, "loading")? == "0").then_some(())
-        });
+    pub fn start_server_from_file(&self, file: &Path, host: u8) -> RedisServer {
+        let dir = temp_dir();
+        std::fs::copy(file, dir.join("dump.rdb")).expect("a copy");
+        let flags = ["--save", "", "--dir", &dir.to_string_lossy()];
+        let server = RedisServer::at(&self.options().redis_server, self.redis_addr(host), &flags);
+        server.wait_until_loaded();
         server
     }
 

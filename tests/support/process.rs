@@ -10,6 +10,7 @@ use hive_net::{MAX_STRETCH_FACTOR, STRETCH_VARIABLE};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 use crate::prerequisites::{SKIP_MARK, skip};
+use crate::wait;
 
 /// The `redis-hive` that whole hives run: `HIVE_BIN`, or else [`built_exe`].
 pub fn exe() -> PathBuf {
@@ -132,6 +133,18 @@ impl Drop for ChildGuard {
 pub fn send_signal(pid: u32, signal: Signal) {
     let pid = Pid::from_raw(pid as i32).expect("a process id is not 0");
     kill_process(pid, signal).expect("the process runs");
+}
+
+/// Waits until all threads of a process have stopped after SIGSTOP. On a busy machine some of them
+/// run on until the thread that handles the signal gets a CPU.
+#[track_caller]
+pub fn wait_until_frozen(pid: u32) {
+    wait::until(&format!("process {pid} is frozen"), || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process exists");
+        let mut stats =
+            threads.flatten().filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok());
+        stats.all(|stat| stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')))
+    });
 }
 
 /// Sets the flag when it is dropped. Without it, a failed assertion would wait forever for scoped

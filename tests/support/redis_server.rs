@@ -14,7 +14,7 @@ use rustix::process::Signal;
 
 use crate::files::{TempDir, temp_dir};
 use crate::ports::free_ports;
-use crate::process::{ChildGuard, send_signal};
+use crate::process::{ChildGuard, send_signal, wait_until_frozen};
 use crate::wait;
 use crate::wait::TIMEOUT;
 
@@ -38,7 +38,8 @@ pub struct RedisServer {
     child: ChildGuard,
     /// The working directory of the server, with its `log`.
     pub dir: TempDir,
-    flags: Vec<String>,
+    /// The arguments for the next start. The first one may be a config file.
+    pub flags: Vec<String>,
     password: Option<String>,
     /// A Unix socket, through which tests reach a server whose port speaks only TLS.
     socket: Option<PathBuf>,
@@ -84,9 +85,15 @@ impl RedisServer {
     /// Starts a server on a free port of 127.0.0.1, for a node that advertises that address.
     pub fn on_localhost(binary: &Path, flags: &[&str]) -> RedisServer {
         let [port] = free_ports();
+        RedisServer::at(binary, (Ipv4Addr::LOCALHOST, port).into(), flags)
+    }
+
+    /// Starts a server at an address that the caller has reserved, and logs in with the password of
+    /// `--requirepass`.
+    pub fn at(binary: &Path, addr: SocketAddr, flags: &[&str]) -> RedisServer {
+        let password = flags.windows(2).find(|it| it[0] == "--requirepass").map(|it| it[1].into());
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let addr = RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port);
-        RedisServer::launch(binary, addr, flags, None, false)
+        RedisServer::launch(binary, RedisAddr::new(addr.ip(), addr.port()), flags, password, false)
     }
 
     pub fn socket_addr(&self) -> SocketAddr {
@@ -107,12 +114,22 @@ impl RedisServer {
                 std::fs::remove_file(entry.path()).expect("a file of the server");
             }
         }
+        self.restart_with_data();
+    }
+
+    /// Like [`Self::restart`], with the data of the last `SAVE`.
+    pub fn restart_with_data(&mut self) {
+        self.kill();
         // A child that the killed server had just forked still holds the listening socket.
         wait::until("the address is free", || {
             TcpStream::connect((self.addr.ip, self.addr.port)).is_err()
         });
         self.child = spawn_server(&self.binary, self.addr, &self.dir, &self.flags);
         self.wait_until_up();
+    }
+
+    pub fn wait_until_loaded(&self) {
+        wait::until("the server has loaded its file", || self.info_field("loading") == "0");
     }
 
     /// Sends SIGSTOP and waits until the process is stopped.
@@ -275,11 +292,7 @@ impl FreezeHandle {
     /// another process could otherwise have its id.
     pub fn freeze(&self) {
         send_signal(self.0, Signal::STOP);
-        let stat = format!("/proc/{}/stat", self.0);
-        wait::until("the server is frozen", || {
-            let stat = std::fs::read_to_string(&stat).unwrap_or_default();
-            stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
-        });
+        wait_until_frozen(self.0);
     }
 }
 
@@ -302,7 +315,9 @@ pub fn is_linked_to(info: &str, master: Ipv4Addr) -> bool {
 fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> ChildGuard {
     let log = std::fs::File::create(dir.join("log")).expect("a log");
     let mut command = Command::new(binary);
+    let (file, flags) = flags.split_at(flags.first().is_some_and(|it| it.starts_with('/')).into());
     command
+        .args(file)
         .args(["--bind", &addr.ip.to_string(), "--port", &addr.port.to_string()])
         .args(["--protected-mode", "no", "--dir"])
         .arg(dir)

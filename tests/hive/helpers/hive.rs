@@ -2,7 +2,6 @@
 //! fails the test.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use hive_local::nodes::NodePart;
 use hive_local::process::ChildProcess;
 use hive_test_support::agreement::Agreement;
 use hive_test_support::hive::{HiveOptions, TestHive};
-use hive_test_support::process::{exe, stretched_limits};
+use hive_test_support::process::{exe, stretched_limits, wait_until_frozen};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
@@ -202,18 +201,6 @@ pub fn add_missing_flags(args: &mut Vec<String>, flags: &[&str]) {
             args.push((*flag).to_owned());
         }
     }
-}
-
-/// Waits until all threads of a process have stopped after SIGSTOP. On a busy machine some of them
-/// run on until the thread that handles the signal gets a CPU.
-#[track_caller]
-pub fn wait_until_frozen(pid: u32) {
-    wait::until(&format!("process {pid} is frozen"), || {
-        let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process exists");
-        let mut stats =
-            threads.flatten().filter_map(|it| fs::read_to_string(it.path().join("stat")).ok());
-        stats.all(|stat| stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')))
-    });
 }
 
 /// The nodes 1 to 3 without `host`.

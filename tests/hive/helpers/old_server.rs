@@ -6,17 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use hive_local::process::ChildProcess;
-use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::keys::assert_all_have_keys;
-use hive_test_support::process::exe;
-use hive_test_support::redis_server::info_value;
+use hive_test_support::redis_server::{RedisServer, info_value};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult};
 use serde_json::Value;
 
-use crate::helpers::commands::{SECRET, assert_succeeds, create_dir, import_command, run_to_end};
+use crate::helpers::commands::{SECRET, assert_succeeds, import_command, run_to_end};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT};
 use crate::helpers::servers::{query, write_keys_at_once};
 
@@ -25,13 +22,8 @@ pub const OLD_HOST: u8 = 200;
 
 /// A Redis without a sidecar, which starts as a master.
 pub struct OldServer {
-    pub process: ChildProcess,
+    pub process: RedisServer,
     pub addr: SocketAddr,
-    client: ClientConfig,
-    program: PathBuf,
-    /// The arguments for the next [`Self::restart`].
-    pub args: Vec<String>,
-    dir: PathBuf,
 }
 
 impl OldServer {
@@ -44,48 +36,25 @@ impl OldServer {
     /// Starts `program` at the address of `host`, and waits until it answers.
     #[track_caller]
     pub fn start_program(hive: &Hive, program: &Path, host: u8, args: &[&str]) -> OldServer {
-        let (addr, dir) = (hive.redis_addr(host), create_dir(hive, &format!("old-{host}")));
-        let base_args = [
-            ["--port", &addr.port().to_string()],
-            ["--bind", &addr.ip().to_string()],
-            ["--dir", &dir.to_string_lossy()],
-            ["--save", ""],
-            // Redis 6.2 would keep the file of a full sync, and load it when it restarts.
-            ["--repl-diskless-sync", "yes"],
-            // By default every full sync begins five seconds late.
-            ["--repl-diskless-sync-delay", "0"],
-        ]
-        .map(|pair| pair.map(str::to_owned));
-        let password = args.windows(2).find(|pair| pair[0] == "--requirepass");
-        let auth = password.map_or(Auth::None, |pair| Auth::Password(pair[1].to_owned()));
-        let client = ClientConfig { auth, ..ClientConfig::default() }.with_timeout(TIMEOUT);
-        let more_args = args.iter().map(ToString::to_string);
-        let args: Vec<String> = base_args.into_iter().flatten().chain(more_args).collect();
-        let process = spawn_server(program, &args, &dir);
-        let server = OldServer { process, addr, client, program: program.to_owned(), args, dir };
-        server.wait_until_up();
-        server
+        // Without a diskless sync, Redis 6.2 would load the file of a full sync when it restarts. And
+        // by default every full sync begins five seconds late.
+        let flags =
+            ["--save", "", "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"];
+        let addr = hive.redis_addr(host);
+        let process = RedisServer::at(program, addr, &[&flags, args].concat());
+        process.wait_until_loaded();
+        OldServer { process, addr }
     }
 
     /// Kills the server and starts it again, with the data of its last `SAVE`.
-    #[track_caller]
     pub fn restart(&mut self) {
-        self.process.kill();
-        self.process = spawn_server(&self.program, &self.args, &self.dir);
-        self.wait_until_up();
-    }
-
-    #[track_caller]
-    fn wait_until_up(&self) {
-        wait::until("the old server answers", || self.query::<String>("INFO"));
-        wait::until("the old server has loaded its file", || {
-            self.info_field("loading").as_deref() == Some("0")
-        });
+        self.process.restart_with_data();
+        self.process.wait_until_loaded();
     }
 
     /// The file that `SAVE` writes.
     pub fn dump_file(&self) -> PathBuf {
-        self.dir.join("dump.rdb")
+        self.process.dir.join("dump.rdb")
     }
 
     pub fn url(&self) -> String {
@@ -94,12 +63,12 @@ impl OldServer {
 
     #[track_caller]
     pub fn connect(&self) -> Connection {
-        self.client.connect(self.addr).expect("the old server accepts a client")
+        self.process.client()
     }
 
     /// Sends a command, whose arguments are separated by spaces, on a new connection.
     pub fn query<T: FromRedisValue>(&self, command: &str) -> RedisResult<T> {
-        query(&mut self.client.connect(self.addr)?, command)
+        query(&mut self.connect(), command)
     }
 
     pub fn info_field(&self, field: &str) -> Option<String> {
@@ -128,10 +97,6 @@ impl OldServer {
             error.code() == Some("READONLY")
         });
     }
-}
-
-fn spawn_server(program: &Path, args: &[String], dir: &Path) -> ChildProcess {
-    ChildProcess::start(&exe(), program, args, dir.join("redis.log")).expect("the server starts")
 }
 
 /// Waits until `redis-hive import status` at a node prints `expected`, and returns its output.
