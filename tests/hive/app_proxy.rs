@@ -303,7 +303,7 @@ fn a_stopping_proxy_serves_until_its_clients_have_closed() {
 
 /// Nodes of the first release publish no routes, so the proxy polls their `/status`.
 #[test]
-#[ignore = "needs the first release: a part of `tests/run matrix`"]
+#[ignore = "needs the first release: a part of `tests/run all`"]
 fn the_master_is_found_among_nodes_of_the_first_release() {
     let Some(released) = first_release_exe() else { return };
     let Some(mut hive) = Hive::with_options(3, |options| options.exe = released) else { return };

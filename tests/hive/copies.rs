@@ -52,7 +52,7 @@ fn redis_refuses_the_format_of_valkey_before_it_asks_for_a_copy() {
 }
 
 #[test]
-#[ignore = "takes minutes: a part of `tests/run matrix`"]
+#[ignore = "takes minutes: a part of `tests/run all matrix`"]
 fn every_server_copies_to_every_other_one() {
     let servers = server_names("copies");
     servers.iter().for_each(|source| copy_from(source, &servers));

@@ -196,7 +196,7 @@ fn a_standby_site_reports_what_it_waits_for() {
 /// Nodes of the first release do not understand the handover, and elect another master. The
 /// promotion is then refused, and nothing is lost.
 #[test]
-#[ignore = "needs the first release: a part of `tests/run matrix`"]
+#[ignore = "needs the first release: a part of `tests/run all`"]
 fn a_first_site_of_the_first_release_keeps_its_clients() {
     let Some(released) = first_release_exe() else { return };
     let Some(mut first) = Hive::with_options(0, |options| options.exe = released) else { return };

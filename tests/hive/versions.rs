@@ -139,7 +139,7 @@ fn write_as_shop(hive: &mut Hive, prefix: &str) -> Vec<String> {
 
 /// The name `a_b` gives backups other file names now than in the release.
 #[test]
-#[ignore = "needs 215ae6a2 in HIVE_RELEASED_BIN: a part of `tests/run matrix`"]
+#[ignore = "needs 215ae6a2 in HIVE_RELEASED_BIN: a part of `tests/run all`"]
 fn the_backups_and_rescued_copies_of_a_release_are_used() {
     let Some(released) = released_exe() else { return };
     let Some(mut hive) = Hive::with_options(0, |options| options.exe = released) else { return };

@@ -19,7 +19,7 @@ use crate::wait::TIMEOUT;
 
 /// The limit for one call. It is long because the first call includes the start of the browser.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(30);
-const BROWSER_NAMES: [&str; 2] = ["chromium-headless-shell", "chromium"];
+const BROWSER_NAMES: [&str; 3] = ["chromium-headless-shell", "google-chrome", "chromium"];
 /// Chromium expects the pipe on descriptors 3 and 4, so a shell moves it there.
 const LAUNCH_SCRIPT: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
 

@@ -381,8 +381,7 @@ pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
     http::get(addr, path, TIMEOUT).map_or(0, |(code, _)| code)
 }
 
-/// More hives than this disturb each other's timing on two cores. The limit matters under
-/// `cargo test`, where one process runs all tests. nextest has its own limit.
+/// More hives than this disturb each other's timing on two cores.
 const MAX_CONCURRENT_HIVES: usize = 5;
 
 /// The right to run one of the [`MAX_CONCURRENT_HIVES`].

@@ -275,7 +275,7 @@ pub fn unused_address() -> RedisAddr {
     /// The reserved networks, and the number of addresses that were taken from them.
     static TAKEN: Mutex<(Vec<LoopbackNetwork>, usize)> = Mutex::new((Vec::new(), 0));
     let (networks, count) = &mut *lock(&TAKEN);
-    // Without nextest, one process runs all tests, and they need more than 254 addresses.
+    // One process runs all tests, and they need more than 254 addresses.
     let (index, host) = (*count / 254, *count % 254 + 1);
     if index == networks.len() {
         networks.push(LoopbackNetwork::reserve_random().expect("a network is free"));

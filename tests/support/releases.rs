@@ -16,7 +16,7 @@ pub fn released_exe() -> Option<PathBuf> {
     chosen.or_else(|| find_release(LATEST_RELEASE))
 }
 
-/// For tests of what only the first release lacks. Only `tests/run matrix` builds it.
+/// For tests of what only the first release lacks.
 pub fn first_release_exe() -> Option<PathBuf> {
     find_release("bac9fb5")
 }

@@ -166,7 +166,7 @@ fn redis_and_valkey_load_what_they_wrote() {
 }
 
 #[test]
-#[ignore = "takes minutes: tests/run matrix"]
+#[ignore = "takes minutes: tests/run all matrix"]
 fn every_server_loads_what_it_wrote_under_every_setup() {
     for (name, _) in servers_with_volumes() {
         SETUPS.into_iter().for_each(|setup| assert_loads_what_it_wrote(name, setup));
