@@ -10,10 +10,12 @@ on:
 permissions:
   contents: read
 jobs:
-  search:
+  all:
     uses: ./.github/workflows/tests.yaml
+    with:
+      tier: all
   release:
-    needs: search
+    needs: all
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
@@ -26,6 +28,7 @@ jobs:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
+      - uses: ./.github/actions/setup
       - name: Make the files
         run: deploy/release/run "$GITHUB_REF_NAME"
       # This comes first, so that a repository that cannot have attestations publishes nothing.

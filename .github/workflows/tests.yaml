@@ -1,43 +1,69 @@
-# The gate for each change, and the search for new faults each night and before a release. CONTRIBUTING.md describes both.
+# The gate for each change. The workflows `nightly` and `release` call this one for `tests/run all`.
 name: tests
 on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 2 * * *"
-  # Both run the search.
-  workflow_dispatch:
   workflow_call:
+    inputs:
+      tier:
+        type: string
+        required: true
 permissions:
   contents: read
 jobs:
-  tests:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
-    strategy:
-      fail-fast: false
-      matrix:
-        # Each night, a second job runs the steps with client libraries against the newest releases of these.
-        libraries: ${{ fromJSON(github.event_name == 'schedule' && '["pinned", "newest"]' || '["pinned"]') }}
-    env:
-      NEWEST: ${{ matrix.libraries == 'newest' && '1' || '' }}
-      # A tag only comes from the workflow `release`.
-      SCOPE: ${{ (github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'all' || '' }}
+    timeout-minutes: 5
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
-          # The search builds the latest release from the history.
+          persist-credentials: false
+      - id: list
+        env:
+          TIER: ${{ inputs.tier }}
+        run: echo "jobs=$(tests/run ${TIER:+"$TIER"} --list | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+  test:
+    needs: list
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        job: ${{ fromJSON(needs.list.outputs.jobs) }}
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          # Earlier releases are built from the history.
           fetch-depth: 0
           persist-credentials: false
-      - name: Install micromamba and nextest
-        run: |
-          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge \
-            micromamba cargo-nextest
-          sudo ln -s "$RUNNER_TEMP"/tools/bin/{micromamba,cargo-nextest} /usr/local/bin
-      # Containers and network namespaces need root.
-      - name: Run the tests
-        run: |
-          sudo git config --system safe.directory "$PWD"
-          sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "HIVE_CLIENTS_NEWEST=$NEWEST" \
-            .ci/run ${SCOPE:+"$SCOPE"} ${NEWEST:+install build image clients redis_cluster}
+      - uses: ./.github/actions/run
+        with:
+          arguments: ${{ inputs.tier }} ${{ matrix.job }}
+  oldest-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          rust: "1.88"
+          cache: oldest-rust
+      - run: cargo check --locked --workspace --all-targets
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: arm64
+      - run: deploy/local/install python && tests/servers hive
+      - run: cargo test --locked --workspace --lib
+      - run: "cargo test --locked --workspace --test hive -- failover:: switchover:: volumes::"
