@@ -650,7 +650,11 @@ impl ConnectionTask {
                 OrderProgress::RetryAfter(Duration::ZERO)
             }
             WaitResult::Done(
-                RedisReply::Unexpected | RedisReply::List(_) | RedisReply::Maps(_),
+                RedisReply::Unexpected
+                | RedisReply::Integer(_)
+                | RedisReply::Nil
+                | RedisReply::List(_)
+                | RedisReply::Maps(_),
             ) => {
                 self.context.drop_connection();
                 self.finish_order(pending, Err(OrderError::Gone)).await

@@ -265,9 +265,11 @@ pub fn classify_reply(
         RedisReply::Disconnected => (RedisState::Silent, None, None),
         RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
         RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.clone()),
-        RedisReply::Unexpected | RedisReply::List(_) | RedisReply::Maps(_) => {
-            unusable("what answers there is no Redis".to_owned())
-        }
+        RedisReply::Unexpected
+        | RedisReply::Integer(_)
+        | RedisReply::Nil
+        | RedisReply::List(_)
+        | RedisReply::Maps(_) => unusable("what answers there is no Redis".to_owned()),
         RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),
         RedisReply::Text(text) => match RedisInfo::parse(text) {
             Err(error @ InfoError::TooOld(_)) => unusable_with(Code::RedisOld, error.to_string()),

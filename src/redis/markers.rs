@@ -99,9 +99,8 @@ impl MarkerConnection {
     /// connection. The future may be dropped before that.
     pub async fn wait_for_failure(&mut self) {
         while let Some((deadline, reply)) = self.replies.front_mut() {
-            // On success Redis replies with the number of subscribers, and `RedisReply` represents
-            // every number as `Unexpected`.
-            if !matches!(timeout_at(*deadline, reply).await, Ok(Ok(RedisReply::Unexpected))) {
+            // On success Redis replies with the number of subscribers.
+            if !matches!(timeout_at(*deadline, reply).await, Ok(Ok(RedisReply::Integer(_)))) {
                 return;
             }
             self.replies.pop_front();

@@ -15,9 +15,8 @@ pub(crate) async fn end_full_syncs(connector: Connector) {
             refusal => return Err(refusal),
         };
         for id in list.lines().filter_map(id_if_syncing) {
-            // `RedisReply` represents every number as `Unexpected`.
             match connection.query(&["CLIENT", "KILL", "ID", id]).await {
-                RedisReply::Unexpected => {}
+                RedisReply::Integer(_) => {}
                 refusal => return Err(refusal),
             }
         }

@@ -82,7 +82,7 @@ async fn start(
     connection.query(&["READONLY"]).await;
     match connection.query(&["XREAD", "STREAMS", &key, "$"]).await {
         // The stream does not exist, so the reply is nil.
-        RedisReply::Unexpected => {}
+        RedisReply::Nil => {}
         RedisReply::Error(error) | RedisReply::Denied(error) => return Err(failure(&error)),
         _ => return Err(refused()),
     }

@@ -495,7 +495,7 @@ impl LocalRedis {
             let reply = timeout(REPLY_TIMEOUT.get(), redis.query(&command)).await;
             match reply {
                 // A number is the reply to a cancelled migration, or to killed clients.
-                Ok(RedisReply::Text(_) | RedisReply::Unexpected) => {}
+                Ok(RedisReply::Text(_) | RedisReply::Integer(_)) => {}
                 Ok(RedisReply::Error(error) | RedisReply::Denied(error)) => return Err(error),
                 _ => {
                     // This discards the command, which a suspended Redis would execute too late.

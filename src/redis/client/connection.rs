@@ -218,6 +218,8 @@ impl Connector {
             fatal @ (RedisReply::Disconnected
             | RedisReply::Maps(_)
             | RedisReply::Unexpected
+            | RedisReply::Integer(_)
+            | RedisReply::Nil
             | RedisReply::TlsRefused(_)
             | RedisReply::ProtectedMode
             | RedisReply::Denied(_)

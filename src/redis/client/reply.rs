@@ -22,6 +22,10 @@ const DENIED_CODES: [&str; 3] = ["NOAUTH", "WRONGPASS", "NOPERM"];
 pub enum RedisReply {
     /// A string: `OK`, or the body of `INFO`.
     Text(String),
+    /// A number, as from `PUBLISH`.
+    Integer(i64),
+    /// No value, as from `XREAD` of a stream that does not exist.
+    Nil,
     /// A list of strings, as from `CONFIG GET`.
     List(Vec<String>),
     /// A list of maps, as from `FUNCTION LIST`. Only the values that are strings are kept.
@@ -36,7 +40,7 @@ pub enum RedisReply {
     TlsRefused(String),
     /// Any other error of Redis.
     Error(String),
-    /// Any other reply, such as a number, or bytes that are not a reply.
+    /// Any other reply, a list that is too long, or bytes that are not a reply.
     Unexpected,
     /// The connection ended before the reply.
     Disconnected,
@@ -67,6 +71,8 @@ impl RedisReply {
             _ => None,
         };
         match value {
+            Value::Int(number) => RedisReply::Integer(number),
+            Value::Nil => RedisReply::Nil,
             Value::Okay => RedisReply::Text("OK".to_owned()),
             Value::SimpleString(text) => RedisReply::Text(text),
             Value::BulkString(bytes) => {
@@ -202,8 +208,9 @@ mod tests {
             ("+OK\r\n", text("OK")),
             ("$0\r\n\r\n", text("")),
             ("$6\r\na\r\nb\r\n\r\n", text("a\r\nb\r\n")),
-            ("$-1\r\n", RedisReply::Unexpected),
-            (":1\r\n", RedisReply::Unexpected),
+            ("$-1\r\n", RedisReply::Nil),
+            ("*-1\r\n", RedisReply::Nil),
+            (":1\r\n", RedisReply::Integer(1)),
             ("*0\r\n", list(&[])),
             ("*2\r\n$4\r\nsave\r\n$0\r\n\r\n", list(&["save", ""])),
             ("*1\r\n:1\r\n", RedisReply::Unexpected),
@@ -265,7 +272,7 @@ mod tests {
             text(""),
             list,
             RedisReply::Error("ERR no".to_owned()),
-            RedisReply::Unexpected,
+            RedisReply::Integer(7),
         ];
         for size in 1..=input.len() {
             assert_eq!(decode_replies(input, size), expected, "chunks of {size}");
