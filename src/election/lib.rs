@@ -62,6 +62,8 @@ mod operations;
 mod outputs;
 mod roles;
 mod rules;
+#[cfg(test)]
+mod safety_tests;
 mod timers;
 
 use alloc::vec::Vec;

@@ -337,4 +337,48 @@ mod tests {
         log.record_confirmation(7, later);
         assert!(!log.is_marker_due(false, later) && log.check_at.is_none());
     }
+
+    #[test]
+    fn a_reply_waits_for_a_marker_that_the_master_executes_after_its_request() {
+        let tracker = MarkerTracker::default();
+        assert_eq!([tracker.allocate_marker(), tracker.allocate_marker()], [1, 2]);
+        let awaited = |trailing| tracker.begin_wait(trailing, Time(0)).marker;
+        assert_eq!([None, Some(1), Some(2)].map(awaited), [3, 3, 2]);
+        tracker.confirm(2);
+        assert!(tracker.is_confirmed(2) && !tracker.is_confirmed(3));
+    }
+
+    #[test]
+    fn a_reply_is_only_released_if_it_is_confirmed_and_every_later_master_has_its_write() {
+        use Poll::{Pending, Ready};
+        use hive_election_api::{Epoch, HexId, MovePolicy, RedisAddr, Route};
+        let forward = |run| Route::Forward {
+            epoch: Epoch(1),
+            master: RedisAddr::DETACHED,
+            run_id: HexId([run; 20]),
+        };
+        let failover = |at| MovePolicy::Failover { replied_before: Time(at) };
+        let (kept, lost) = ([Ready(true), Pending, Ready(false)], [Ready(false); 3]);
+        for (changes, expected) in [
+            (vec![], kept),
+            (vec![(forward(2), failover(6))], kept),
+            (vec![(forward(2), failover(5)), (forward(3), MovePolicy::Lossless)], lost),
+            (vec![(Route::Hold, MovePolicy::Lossless)], [Pending, Pending, Ready(false)]),
+            (vec![(Route::Hold, MovePolicy::None)], lost),
+            // The table has forgotten the first of so many changes.
+            ((2..=255).map(|run| (forward(run), MovePolicy::Lossless)).collect(), lost),
+        ] {
+            let routes = RouteTable::new(1, true, std::sync::Arc::new(|_| {}));
+            routes.set(0, forward(1), MovePolicy::None);
+            let (wait, generation) =
+                (MarkerWait { marker: 1, since: Time(5) }, routes.generation());
+            changes.iter().for_each(|(route, policy)| routes.set(0, route.clone(), *policy));
+            let poll = |confirmed, late| wait.poll_release(confirmed, &routes, generation, late);
+            assert_eq!(
+                [poll(true, false), poll(false, false), poll(false, true)],
+                expected,
+                "{changes:?}"
+            );
+        }
+    }
 }

@@ -987,60 +987,30 @@ async fn or_pending<T>(future: Option<impl Future<Output = T>>) -> T {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-
     use hive_election_api::{HexId, Input};
-    use hive_net::{boot_time_us, lock};
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
+    use hive_net::boot_time_us;
 
     use super::*;
     use crate::client::RedisAccess;
-    use crate::diagnostics::StatusRegistry;
     use crate::info::tests::REPLICA_INFO;
+    use crate::mock_redis::MockRedis;
     use crate::task_context::TaskCommand;
-
-    /// Replies to the commands of one connection, and records their names.
-    async fn mock_redis(listener: TcpListener, names: Arc<Mutex<Vec<String>>>) -> Option<()> {
-        let (reader, mut writer) = listener.accept().await.ok()?.0.into_split();
-        let mut lines = BufReader::new(reader).lines();
-        loop {
-            // The command name follows the number of arguments and the name's length.
-            while !lines.next_line().await.ok()??.starts_with('*') {}
-            lines.next_line().await.ok()?;
-            let name = lines.next_line().await.ok()??;
-            let reply = match name.as_str() {
-                "INFO" => format!("${}\r\n{REPLICA_INFO}\r\n", REPLICA_INFO.len()),
-                "CONFIG" => "*0\r\n".to_owned(),
-                _ => "+OK\r\n".to_owned(),
-            };
-            lock(&names).push(name);
-            writer.write_all(reply.as_bytes()).await.ok()?;
-        }
-    }
 
     /// Runs an order with this deadline. Returns its result, and whether Redis received it.
     async fn run_order(deadline: OrderDeadline) -> (Result<(), OrderError>, bool) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let addr = listener.local_addr().expect("its address");
-        let addr = RedisAddr::new(addr.ip(), addr.port());
-        let names = Arc::<Mutex<Vec<String>>>::default();
-        tokio::spawn(mock_redis(listener, names.clone()));
-        let (access, client_name) = (RedisAccess::fixed(None, None), "test".to_owned());
-        let connector = Connector { endpoint: addr.into(), access, server: None, client_name };
-        let ((inputs, mut results), (command_tx, commands)) =
-            (mpsc::channel(8), mpsc::unbounded_channel());
-        let (heartbeat, target) = (Duration::from_millis(200), TaskTarget::Watched(addr));
-        let (registry, _) = StatusRegistry::new();
-        let context = TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
+        let (mut redis, context) = MockRedis::start(RedisAccess::none()).await;
+        redis.reply_text("INFO", REPLICA_INFO);
+        redis.reply_list("CONFIG", &[]);
         tokio::spawn(ConnectionTask::new(context, None, SharedSuccessors::default(), None).run());
         let pending =
             PendingOrder { id: 1, run_id: HexId([0x11; 20]), order: RedisOrder::Detach, deadline };
-        assert!(command_tx.send(TaskCommand::Order(pending)).is_ok());
+        assert!(redis.commands.send(TaskCommand::Order(pending)).is_ok());
         loop {
-            if let Input::OrderDone { result, .. } = results.recv().await.expect("the task runs") {
-                return (result.map(drop), lock(&names).iter().any(|name| name == "REPLICAOF"));
+            if let Input::OrderDone { result, .. } =
+                redis.inputs.recv().await.expect("the task runs")
+            {
+                let is_sent = redis.take_received().iter().any(|it| it.starts_with("REPLICAOF"));
+                return (result.map(drop), is_sent);
             }
         }
     }

@@ -28,6 +28,8 @@ mod direct_clients;
 mod failing_full_syncs;
 mod info;
 mod markers;
+#[cfg(test)]
+mod mock_redis;
 mod probe;
 pub mod rdb;
 mod settings;

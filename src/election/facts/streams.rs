@@ -186,6 +186,7 @@ mod tests {
             (7, [1, 0], (Some(5), false, false)),
             (7, [2, 1], (Some(5), false, false)),
             (7, [2, 0], (Some(7), false, false)),
+            (5, [2, 0], (Some(5), false, false)),
             (4, [2, 0], (Some(4), false, true)),
             (7, [3, 0], (Some(0), true, true)),
         ] {
@@ -204,5 +205,34 @@ mod tests {
         let mut streams = KnownStreams::default();
         assert_eq!(identify(&mut streams, [3, 0]), (None, false, false));
         assert_eq!(identify(&mut restarted(&streams), [3, 0]), (None, false, false));
+        for (loading, term) in [(true, None), (false, Some(Term::default()))] {
+            let (mut streams, master) = (KnownStreams::default(), replication_info(1, None));
+            streams.identify(Some(ReplicationInfo { loading, ..master }), &master);
+            assert_eq!(
+                streams.term(),
+                term,
+                "only data that was seen to begin has the lowest term"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_master_keeps_its_copy_under_a_new_replication_id() {
+        let (master, replica) = (replication_info(1, None), replication_info(1, Some(2)));
+        let detached = ReplicationInfo { upstream: Some(crate::RedisAddr::DETACHED), ..replica };
+        let alone = ReplicationInfo { has_backlog: false, ..master };
+        for (before, after, is_new) in [
+            (master, master, false),
+            (alone, detached, false),
+            (master, detached, true),
+            (alone, replica, true),
+            (replica, master, true),
+            (ReplicationInfo { keys: 0, ..alone }, master, true),
+        ] {
+            let mut streams = KnownStreams::default();
+            streams.record_loaded(stream(1, 0));
+            let found = (streams.identify(Some(before), &after), streams.take_lost_rank());
+            assert_eq!(found, (is_new, is_new), "{before:?} {after:?}");
+        }
     }
 }

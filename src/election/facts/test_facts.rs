@@ -47,7 +47,7 @@ impl Facts {
     /// with a replica of the Redis of `n1` that is in sync.
     pub(crate) fn hear_member(&mut self, host: u8, change: impl FnOnce(&mut Heartbeat)) {
         static SEQ: AtomicU64 = AtomicU64::new(1);
-        let mut heartbeat = Heartbeat {
+        let rest = Heartbeat {
             role: NodeRole::Follower,
             priority: 100,
             redis: Some(redis_addr(host)),
@@ -56,21 +56,31 @@ impl Facts {
             copy: Some(copy(host, Some(1))),
             ..Heartbeat::default()
         };
+        let seq = SEQ.fetch_add(1, Ordering::Relaxed);
+        let mut heartbeat = self.heartbeat_of(&format!("n{host}"), seq, rest);
         change(&mut heartbeat);
-        self.hear(host, &format!("n{host}"), SEQ.fetch_add(1, Ordering::Relaxed), heartbeat);
+        self.receive(host, seq, heartbeat);
     }
 
     /// Receives a heartbeat of `host`, which has this node's leader and confirms the frame `seq`.
     pub(crate) fn hear(&mut self, host: u8, name: &str, seq: u64, rest: Heartbeat) -> Heartbeat {
-        let (node, incarnation) = (node_id(host), Incarnation(1));
+        self.receive(host, seq, self.heartbeat_of(name, seq, rest))
+    }
+
+    fn heartbeat_of(&self, name: &str, seq: u64, rest: Heartbeat) -> Heartbeat {
+        let incarnation = Incarnation(1);
         let follow =
             |leadership| FollowedLeadership { leadership, heard_ago_ms: Some(0), lease_ms: None };
-        let heartbeat = Heartbeat {
+        Heartbeat {
             membership: Arc::new(Membership { name: name.into(), ..(*self.membership).clone() }),
             heard_peers: vec![HeardPeer { node: self.settings.me, incarnation, seq }],
             following: self.leadership().map(follow),
             ..rest
-        };
+        }
+    }
+
+    fn receive(&mut self, host: u8, seq: u64, heartbeat: Heartbeat) -> Heartbeat {
+        let (node, incarnation) = (node_id(host), Incarnation(1));
         let message = Message::Heartbeat(Box::new(heartbeat.clone()));
         assert!(self.peers.accept(&Frame { node, incarnation, seq, message }, self.now()));
         heartbeat

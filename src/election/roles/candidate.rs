@@ -929,7 +929,49 @@ impl Role {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
+    use crate::examples::{LEADERSHIP, NODE_1, NODE_2, node_id};
+    use crate::safety_tests::{copy_at, member};
+
+    impl Election {
+        /// Makes this node a candidate. Each vote is a host, and the offset of its copy if it has one.
+        pub(crate) fn stand_with_votes(&mut self, epoch: u64, votes: &[(u8, Option<u64>)]) {
+            let votes = votes.iter().map(|&(it, at)| (node_id(it), at.map(|at| copy_at(it, at))));
+            let candidacy = Some(Candidacy {
+                request: VoteRequest { epoch: Epoch(epoch), ..VoteRequest::default() },
+                voters: BTreeSet::new(),
+                votes: votes.collect(),
+                refusal: None,
+                started_at: Time(0),
+                sent_at: None,
+                step: CandidacyStep::Detaching,
+            });
+            self.facts.epochs.join(Epoch(epoch));
+            self.role = Role::Candidate(CandidateState { candidacy, ..Default::default() }.into());
+        }
+    }
+
+    #[test]
+    fn a_candidate_withdraws_for_the_best_copy_that_may_have_a_confirmed_write() {
+        // The candidate has the offset 1000, and the last heartbeats of both voters showed 1001.
+        for (k, [second, third], unpromotable, winner) in [
+            (1, [Some(999), Some(1000)], &[][..], None),
+            (1, [Some(1002), Some(1001)], &[], Some(2)),
+            (1, [Some(1001), Some(1000)], &[], Some(2)),
+            (1, [Some(1001), Some(1000)], &[2, 3], None),
+            (1, [Some(1001), None], &[2], Some(2)),
+            (1, [Some(1000), None], &[], None),
+            (0, [Some(1000), None], &[], Some(3)),
+        ] {
+            let mut node = member(3, k, 2).with(Election::lose_leader);
+            for host in [2, 3] {
+                let state = (Some(copy_at(host, 1001)), unpromotable.contains(&host));
+                node.hear(host, |it| (it.copy, it.failed_promotion) = state);
+            }
+            node.stand_with_votes(3, &[(2, second), (3, third)]);
+            let found = node.voter_with_better_copy(&copy_at(1, 1000));
+            assert_eq!(found, winner.map(node_id), "{k} {second:?} {third:?} {unpromotable:?}");
+        }
+    }
 
     #[test]
     fn an_excluded_node_is_readmitted_by_a_later_reply() {

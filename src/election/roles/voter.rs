@@ -323,7 +323,10 @@ impl Election {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::{NODE_1, NODE_2, default_settings};
+    use crate::NodeRole;
+    use crate::examples::{NODE_1, NODE_2, default_settings, node_id};
+    use crate::roles::role::Role;
+    use crate::safety_tests::{copy_at, each_prevents, member};
 
     fn vote_request(epoch: u64) -> VoteRequest {
         VoteRequest { epoch: Epoch(epoch), ..VoteRequest::default() }
@@ -343,5 +346,60 @@ mod tests {
             voter.deadlines(&settings),
             [Some(Time(2) + settings.election_timeout / 2), None]
         );
+    }
+
+    /// A node that has lost its leader of epoch 3, and a request of `n3`, which has a better copy.
+    fn asked_for_vote(leader: u8) -> (Election, VoteRequest) {
+        let mut node = member(3, 1, leader);
+        node.facts.advance_to(1000);
+        node.lose_leader();
+        node.role = Role::Candidate(Default::default());
+        (2..=3).for_each(|host| node.hear(host, |_| {}));
+        (node, VoteRequest { copy: Some(copy_at(3, 1001)), ..vote_request(5) })
+    }
+
+    fn votes((node, request): (Election, VoteRequest)) -> bool {
+        node.validate_vote_request(node_id(3), &request).is_ok()
+    }
+
+    #[test]
+    fn a_node_votes_for_one_candidate_above_its_promise_whose_copy_is_not_worse() {
+        each_prevents(
+            || asked_for_vote(2),
+            votes,
+            &[
+                |(node, _)| node.facts.epochs.join(Epoch(5)),
+                |(node, _)| node.start_vote(node_id(2), &vote_request(4)),
+                |(node, _)| node.start_vote(node_id(3), &vote_request(8)),
+                |(node, _)| _ = node.facts.join_leader(2),
+                |(node, _)| _ = node.pause.start(None, NODE_1),
+                |(_, request)| request.copy = Some(copy_at(3, 999)),
+                |(node, _)| {
+                    let vote = Some(VotedFor { epoch: Epoch(4), candidate: node_id(2) });
+                    node.hear(2, |it| (it.role, it.voted_for) = (NodeRole::Candidate, vote));
+                },
+            ],
+        );
+        let (node, request) = asked_for_vote(2);
+        assert!(
+            votes((node.with(|it| it.start_vote(node_id(3), &request)), request)),
+            "it is repeated"
+        );
+        for (own, gives_way) in [(5, true), (6, false)] {
+            let node = asked_for_vote(2).0.with(|it| it.stand_with_votes(own, &[]));
+            assert_eq!(votes((node, request)), gives_way, "as the candidate for {own}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_sees_a_surviving_master_only_votes_to_keep_it() {
+        let (node, request) = asked_for_vote(1);
+        let seen = surviving_master::find(&node.facts, &node.sync).unwrap();
+        let answer = |surviving_master| {
+            node.validate_vote_request(node_id(3), &VoteRequest { surviving_master, ..request })
+        };
+        let older = crate::frame::SurvivingMaster { epoch: Epoch(2), ..seen };
+        let refusal = Err(VoteRefusalReason::SurvivingMaster(seen));
+        assert_eq!([Some(seen), Some(older), None].map(answer), [Ok(()), refusal, refusal]);
     }
 }

@@ -730,8 +730,13 @@ mod tests {
         // the replica's data.
         let (master, replica) = (copy(1, 1, 1, 500), copy(2, 1, 2, 400));
         let ranking = CopyRanking::new(vec![master, replica], Current);
+        let ranking = CopyRanking { last_write: Term::from_number(2), ..ranking };
         assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);
         assert_eq!(ranking.effective_term(&master), Term::from_number(2));
+        let adopted = DataCopy { term: None, ..copy(3, 3, 0, 1) };
+        assert_eq!(ranking.effective_term(&adopted), Term::from_number(2), "it may be that new");
+        let replaced = copy(2, 2, 1, 600);
+        assert!(ranking.compare(&master, &replaced).is_lt(), "an outdated reading lends no term");
     }
 
     /// The third copy has a confirmed write at offset 9, which the fork lacks.
@@ -741,6 +746,7 @@ mod tests {
             (copy(1, 2, 3, 50), copy(2, 1, 6, 8), copy(3, 1, 6, 9));
         (fork.info.replid2, fork.info.second_offset) = (lagging.info.replid, 9);
         let ranking = CopyRanking::new(vec![fork, lagging, confirmer], Current);
+        assert!(ranking.compare(&confirmer, &fork).is_lt(), "no write was confirmed");
         let ranking = CopyRanking { last_write: Term::from_number(6), ..ranking };
         assert_eq!(ranking.compare(&confirmer, &fork), Ordering::Greater);
         assert_eq!(ranking.compare(&fork, &lagging), Ordering::Greater);
@@ -759,5 +765,40 @@ mod tests {
         let ranking = CopyRanking::new(vec![large, small, loading], Current);
         assert!(!ranking.same_lineage(&large, &small));
         assert_eq!(ranking.compare(&large, &small), Ordering::Greater);
+    }
+
+    #[test]
+    fn a_fork_contains_only_complete_copies_of_its_old_stream_from_before_it_left() {
+        let mut fork = copy(1, 2, 1, 50);
+        (fork.info.replid2, fork.info.second_offset) = (HexId([1; 20]), 9);
+        let changes: [fn(&mut DataCopy); 3] = [
+            |it| it.offset = 9,
+            |it| it.info.replid = HexId([3; 20]),
+            |it| it.state = CopyState::Loading,
+        ];
+        crate::safety_tests::each_prevents(
+            || copy(2, 1, 1, 8),
+            |it| contains_copy(&fork, &it),
+            &changes,
+        );
+    }
+
+    #[test]
+    fn unknown_data_ranks_last_and_of_equal_copies_a_running_and_complete_one_first() {
+        let at = |state, was_master: Option<bool>| {
+            let mut copy = DataCopy { state, ..copy(1, 1, 1, 100) };
+            copy.stored = was_master.map(|was_master| StoredRank { epoch: Epoch(1), was_master });
+            copy.info.upstream = was_master.and(Some(RedisAddr::DETACHED));
+            copy
+        };
+        let unknown = DataCopy { lineage: None, ..copy(2, 1, 1, 900) };
+        let ranked = [Some(false), Some(true), None]
+            .map(|it| [at(CopyState::Loading, it), at(CopyState::Complete, it)])
+            .concat();
+        for version in [RankingVersion::WithStoredCopies, Current] {
+            let ranking = CopyRanking::new(Vec::new(), version);
+            assert!(ranked.is_sorted_by(|a, b| ranking.compare(a, b).is_lt()), "{version:?}");
+            assert_eq!(ranking.compare(&unknown, &ranked[0]).is_lt(), version == Current);
+        }
     }
 }

@@ -80,23 +80,3 @@ pub(crate) fn may_be_on_disk(facts: &Facts) -> bool {
         facts.settings.persistence && !facts.settings.sync_preferred && !facts.volume.is_read();
     facts.counts_until().is_some() || is_unknown
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::NodeRole;
-    use crate::examples::default_settings;
-
-    #[test]
-    fn epochs_are_reserved_only_while_no_peer_has_a_leader() {
-        let mut facts = Facts::example(default_settings());
-        let reserve = |facts: &Facts| wanted_epoch(facts).map(|it| it.0 - facts.epochs.highest().0);
-        facts.volume.record_fsync_policy(true);
-        facts.join_leader(2);
-        facts.hear_member(2, |it| it.counts_stored_copies = true);
-        facts.record_role(NodeRole::Starting, None);
-        assert_eq!(reserve(&facts), Some(0));
-        facts.hear_member(2, |it| it.counts_stored_copies = true);
-        assert_eq!(reserve(&facts), Some(EPOCH_RESERVE));
-    }
-}

@@ -1062,8 +1062,8 @@ fn to_participant(facts: &Facts, node: NodeId, copy: Option<DataCopy>) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::{MASTER, default_settings};
-    use crate::{HexId, Incarnation, Settings, StoredMetadata};
+    use crate::Incarnation;
+    use crate::examples::MASTER;
 
     #[test]
     fn a_member_counts_as_stopped_until_it_reports_after_a_restart() {
@@ -1125,6 +1125,12 @@ mod tests {
             Some(10),
             "the master alone is enough with K = 0"
         );
+        let master = MarkerAck { lost_members: ["d".into()].into(), ..ack(2, 20, Some(2)) };
+        assert_eq!(acks.add("a".into(), master), None);
+        assert_eq!(acks.add("b".into(), ack(2, 21, None)), None);
+        assert_eq!(acks.add("d".into(), ack(2, 21, None)), None, "the master has excluded it");
+        assert_eq!(acks.add("a".into(), ack(2, 20, Some(0))), None, "its first demand stays");
+        assert_eq!(acks.add("c".into(), ack(2, 21, None)), Some(20));
     }
 
     #[test]
@@ -1132,27 +1138,5 @@ mod tests {
         let mut acks = MarkerAcks::default();
         assert!(acks.set_awaited_master(None) && !acks.set_awaited_master(None));
         assert!(acks.set_awaited_master(Some((Epoch(1), RunId::NONE))));
-    }
-
-    #[test]
-    fn a_replica_acknowledges_only_with_a_copy_that_counts_and_a_stored_term() {
-        let mut facts = Facts::example(Settings { sync_replicas: 1, ..default_settings() });
-        let Leadership { epoch, leader: node, incarnation, master } = facts.join_leader(2);
-        let marker = Marker { node, incarnation, epoch, run_id: master.run_id, number: 7 };
-        let term = Term { data_version: 0, epoch };
-        facts.local.raise_term(Some(term));
-        let (mut sync, lease) = (SyncReplicas::default(), Lease::default());
-        sync.record(CountEvent::Won);
-        assert_eq!(sync.acknowledge(&facts, &lease, &marker, master.replid), None);
-        let stored = sync
-            .state_to_store(&facts, false, false)
-            .map(|it| StoredSyncState { last_write: term, ..it });
-        let copy = facts.local.copy_to_store();
-        let metadata = StoredMetadata { epoch, copy, sync: stored, ..StoredMetadata::default() };
-        facts.record_metadata(HexId([1; 20]), Some(metadata), true);
-        assert!(sync.acknowledge(&facts, &lease, &marker, master.replid).is_some());
-        assert_eq!(sync.acknowledge(&facts, &lease, &marker, HexId([5; 20])), None);
-        sync.record(CountEvent::MemoryLost);
-        assert_eq!(sync.acknowledge(&facts, &lease, &marker, master.replid), None);
     }
 }

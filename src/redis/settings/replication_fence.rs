@@ -286,3 +286,139 @@ pub async fn may_manage_stream_users(connection: &RedisConnection) -> Option<boo
         .iter()
         .try_fold(true, |all, reply| Some(all && (is_invalid(reply) || is_allowed(reply)?)))
 }
+
+/// These tests check which commands are sent. tests/redis checks what real servers make of them.
+#[cfg(test)]
+mod tests {
+    use hive_election_api::examples::{INFO, replication_info};
+    use hive_election_api::{HexId, RedisAddr};
+    use hive_status::problem::{Code, Problem};
+
+    use super::*;
+    use crate::client::RedisAccess;
+    use crate::mock_redis::MockRedis;
+    use crate::task_context::TaskTarget;
+
+    const USER: &str = "redis-hive-stream-0404040404040404040404040404040404040404";
+
+    /// A local master with the stream of [`USER`], and a connection to it.
+    async fn master(password: Option<&str>) -> (MockRedis, TaskContext) {
+        let access = RedisAccess::fixed(password.map(|_| "hive".into()), password.map(Into::into));
+        let (redis, mut context) = MockRedis::start(access).await;
+        context.connection = context.connector.connect().await.ok();
+        context.target = TaskTarget::Local { redis_timeout: Duration::ZERO };
+        (context.run_id, context.replication) = (Some(INFO.run_id), Some(INFO));
+        (redis, context)
+    }
+
+    fn changes(redis: &MockRedis) -> Vec<String> {
+        let is_change = |it: &String| it.contains("USER ") || it.starts_with("CONFIG SET");
+        redis.take_received().into_iter().filter(is_change).collect()
+    }
+
+    async fn advance(redis: &MockRedis, context: &mut TaskContext) -> Vec<String> {
+        assert!(ReplicationFence::default().advance(context).await.is_ok());
+        changes(redis)
+    }
+
+    #[tokio::test]
+    async fn a_master_gets_a_user_for_its_stream_with_the_passwords_of_the_hive() {
+        for (password, own_user, passwords) in [
+            (Some("secret"), "user hive on #1 #2 +@all", Some("#1 #2")),
+            (Some("secret"), "user hive off #1", None),
+            (None, "user default on nopass", Some("nopass")),
+            (None, "user default on #1", None),
+        ] {
+            let (redis, mut context) = master(password).await;
+            redis.reply_list("ACL LIST", &["user redis-hive-stream-old on", own_user]);
+            let mut expected = vec!["ACL DELUSER redis-hive-stream- redis-hive-stream-old".into()];
+            let rights = STREAM_USER_RIGHTS.join(" ");
+            expected.extend(
+                passwords
+                    .map(|it| format!("ACL SETUSER {USER} reset resetchannels on {it} {rights}")),
+            );
+            assert_eq!(advance(&redis, &mut context).await, expected);
+            redis.reply("ACL DELUSER", "-NOPERM");
+            let connection = context.connection.clone().unwrap();
+            ReplicationFence::admit_replicas(&mut context, &connection).await;
+            assert_eq!(changes(&redis), expected[..1], "the user could never be deleted");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_stream_user_is_deleted_before_redis_can_get_another_stream() {
+        let ((redis, mut context), mut fence) = (master(None).await, ReplicationFence::default());
+        redis
+            .reply_list("ACL LIST", &["user default on nopass", &format!("user {USER} on nopass")]);
+        let delete = [format!("ACL DELUSER redis-hive-stream- {USER}")];
+        assert!(fence.advance(&mut context).await.is_ok() && changes(&redis).is_empty());
+        assert!(fence.prepare_order(&mut context).await.is_ok() && changes(&redis) == delete);
+        context.replication = Some(replication_info(1, Some(2)));
+        assert_eq!(advance(&redis, &mut context).await, delete);
+        context.replication.as_mut().unwrap().upstream = Some(RedisAddr::DETACHED);
+        assert!(advance(&redis, &mut context).await.is_empty());
+        context.replication = Some(INFO);
+        context.registry.set_unreachable_problem(Some(Problem::new(Code::CopyRights, &[&"", &""])));
+        assert_eq!(advance(&redis, &mut context).await, delete);
+        redis.reply("ACL LIST", "-BUSY");
+        assert!(fence.prepare_order(&mut context).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_replica_logs_in_for_the_approved_stream_unless_the_master_lacks_its_user() {
+        let (old, fenced) = ("redis-hive-stream-old", &*format!("CONFIG SET masteruser {USER}"));
+        for (password, current, is_fenced, link_up, expected) in [
+            (None, "", Some(true), true, &[fenced, "CONFIG SET masterauth none"][..]),
+            (None, "", Some(true), false, &[]),
+            (Some("secret"), "hive", Some(true), false, &[fenced]),
+            (None, old, None, false, &[fenced]),
+            (None, old, Some(false), true, &["CONFIG SET masteruser default"]),
+            (None, "", None, true, &[]),
+            (None, USER, Some(true), true, &[]),
+        ] {
+            let (redis, mut context) = master(password).await;
+            redis.reply_list("CONFIG GET masteruser", &["masteruser", current]);
+            redis.reply_list("CONFIG GET masterauth", &["masterauth", ""]);
+            context.replication.insert(replication_info(1, Some(2))).link_up = link_up;
+            context.approval = Some((INFO.run_id, Some(INFO.replid)));
+            is_fenced.inspect(|it| context.registry.record_master_fence(INFO.replid, *it));
+            assert_eq!(advance(&redis, &mut context).await, expected, "{current} {is_fenced:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_watched_master_of_a_stream_shows_whether_that_stream_is_fenced() {
+        for (role, stream, user, is_fenced) in [
+            ("master", INFO.replid, USER, Some(true)),
+            ("master", INFO.replid, "default", Some(false)),
+            ("slave", INFO.replid, "default", None),
+            ("master", HexId([7; 20]), "default", None),
+        ] {
+            let (redis, mut context) = master(None).await;
+            redis.reply_list("ACL USERS", &[user]);
+            redis.reply_text("INFO", &format!("role:{role}\r\nmaster_replid:{stream}\r\n"));
+            for expected in [None, is_fenced] {
+                assert!(ReplicationFence::default().read_new_master(&mut context).await.is_ok());
+                assert_eq!(context.registry.is_fenced(INFO.replid), expected, "{role} {user}");
+                context.target = TaskTarget::Watched(RedisAddr::DETACHED);
+            }
+        }
+    }
+
+    #[test]
+    fn a_step_is_repeated_for_a_new_input_or_after_its_interval() {
+        let mut step = Repetition::default();
+        step.record(1, false, Duration::ZERO);
+        assert!(!step.is_due(&1) && step.is_due(&2));
+        step.record(1, true, Duration::ZERO);
+        assert!(step.is_due(&1));
+    }
+
+    #[tokio::test]
+    async fn redis_gets_the_plain_login_back_for_a_sidecar_without_the_fence() {
+        let (redis, context) = MockRedis::start(RedisAccess::none()).await;
+        redis.reply_list("CONFIG GET", &["masteruser", USER]);
+        restore_plain_login(context.connector).await;
+        assert_eq!(changes(&redis), ["CONFIG SET masteruser default"]);
+    }
+}
