@@ -91,6 +91,16 @@ use crate::rules::{
 };
 pub use hive_election_api::*;
 
+/// The reasons that leave the election only as texts. With these names, the simulator recognises them in
+/// any wording.
+#[cfg(feature = "testing")]
+pub mod reasons {
+    pub use crate::operations::restore::LATE_MESSAGE;
+    pub use crate::rules::cold_start::StartObstacle;
+    pub use crate::rules::master_move::CANNOT_CONFIRM_MESSAGE;
+    pub use crate::rules::pause::PAUSED_MESSAGE;
+}
+
 /// The state of the election on one node.
 #[derive(Debug)]
 pub struct Election {

@@ -39,6 +39,8 @@ pub enum EventKind {
         cause: Cause,
         /// The bytes of writes that only this leader's master has. Known only after a split brain.
         lost_bytes: Option<u64>,
+        /// The successor of a switchover, which has every byte of this leader's master.
+        handed_to: Option<NodeId>,
     },
     /// This node requests votes.
     VotesRequested {

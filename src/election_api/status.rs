@@ -210,6 +210,8 @@ pub enum WaitKind {
     Copies,
     /// With `--persistence`: all members, or an operator who starts without some (rule 9.4).
     Disks,
+    /// With `--persistence`: an operator who knows which of the volumes without a record is the newest.
+    NewestDisk,
     /// With `--persistence`: an operator who chooses between the data sets on the volumes (rule 9.10).
     DataSets,
     /// An operator has to choose between two running data sets.

@@ -89,7 +89,7 @@ impl JournalRecorder {
             EventKind::Phase(phase) => self.pending.enter_phase(*phase, now),
             EventKind::SwitchoverRolledBack => self.pending = PendingChange::default(),
             EventKind::LeaderLost { .. } => self.pending.record_leader_lost(event.reason),
-            EventKind::SteppedDown { cause, lost_bytes } => {
+            EventKind::SteppedDown { cause, lost_bytes, .. } => {
                 let from = self.master.take();
                 self.pending.record_leader_lost(event.reason.clone());
                 self.entries.push(Transition {
@@ -710,7 +710,14 @@ mod tests {
             (1, EventKind::BecameLeader(planned)),
             (2, EventKind::Paused { on: true }),
             (3, EventKind::Paused { on: false }),
-            (4, EventKind::SteppedDown { cause: Cause::RedisLost, lost_bytes: None }),
+            (
+                4,
+                EventKind::SteppedDown {
+                    cause: Cause::RedisLost,
+                    lost_bytes: None,
+                    handed_to: None,
+                },
+            ),
             (5, EventKind::FollowedLeader(new_leader(3, Some(2)))),
             (6, EventKind::BecameLeader(NewLeader { planned: true, ..new_leader(3, Some(3)) })),
         ]);
@@ -796,7 +803,14 @@ mod tests {
     #[test]
     fn lost_bytes_of_a_split_brain_replace_the_estimate() {
         let journal = journal_with([
-            (0, EventKind::SteppedDown { cause: Cause::SplitBrain, lost_bytes: Some(2_707) }),
+            (
+                0,
+                EventKind::SteppedDown {
+                    cause: Cause::SplitBrain,
+                    lost_bytes: Some(2_707),
+                    handed_to: None,
+                },
+            ),
             (1, EventKind::FollowedLeader(new_leader(2, Some(1)))),
             (2, EventKind::BytesLost { bytes: 7 }),
             (3, EventKind::BytesLost { bytes: 2_707 }),

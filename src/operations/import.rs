@@ -445,11 +445,7 @@ impl Import {
     fn check_nothing_skipped(&self) -> Result<(), String> {
         match self.skipped.in_copy() {
             0 => Ok(()),
-            count => Err(format!(
-                "the copy lacks writes, because the Redis of this node could not execute {count} of \
-                 the old server's commands (its log names them): use the same server and version in \
-                 the hive, and import again. `import cutover --force` takes the copy as it is"
-            )),
+            count => Err(skipped_writes(count)),
         }
     }
 
@@ -545,6 +541,14 @@ fn with_advice(reason: &str, outcome: &Outcome, write_stop: &WriteStop) -> Strin
     )
 }
 
+pub fn skipped_writes(count: u64) -> String {
+    format!(
+        "the copy lacks writes, because the Redis of this node could not execute {count} of \
+         the old server's commands (its log names them): use the same server and version in \
+         the hive, and import again. `import cutover --force` takes the copy as it is"
+    )
+}
+
 pub fn copy_incomplete() -> Refusal {
     conflict("the copy is not complete yet: `redis-hive import status` shows the progress")
 }
@@ -589,6 +593,7 @@ impl SkippedCommands {
 
 #[cfg(test)]
 mod tests {
+
     use hive_election_api::examples::copy;
 
     use super::*;

@@ -149,7 +149,7 @@ async fn save_data(node: &impl Node, discard: bool) -> Result<Option<String>, Re
 }
 
 /// The number of keys if the data was replaced, and otherwise what has happened instead.
-fn keys_or_reason(node: &impl Node, outcome: &Outcome) -> Result<u64, String> {
+pub fn keys_or_reason(node: &impl Node, outcome: &Outcome) -> Result<u64, String> {
     match outcome {
         Outcome::Replaced { keys } => Ok(*keys),
         Outcome::Failed(reason) => Err(reason.clone()),

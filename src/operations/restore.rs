@@ -20,6 +20,8 @@ const LOAD_DETECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time the election knows the keys that clients have just written.
 const KEY_COUNT_DELAY: Duration = Duration::from_secs(1);
 
+pub const CLIENT_LEFT_MESSAGE: &str = "the client has left";
+
 /// An RDB file, and the port from which the local Redis loads it. An error with
 /// [`AdminResult::Ineligible`](hive_election_api::AdminResult::Ineligible) blames the file.
 pub trait RdbFile {
@@ -93,7 +95,7 @@ pub(crate) async fn load(
     source: DataSource,
 ) -> Result<Outcome, Refusal> {
     if file.is_cancelled() {
-        return Err(failed("the client has left".to_owned()));
+        return Err(failed(CLIENT_LEFT_MESSAGE.to_owned()));
     }
     let id = node.new_operation();
     request_with_retries(node, OperationRequest::Load { id, from, source }, IN_SYNC_TIMEOUT)
@@ -111,7 +113,7 @@ pub(crate) async fn load(
             (None, None) => {}
         }
         error = match file.result().filter(|_| view.loading == Some(id)) {
-            _ if file.is_cancelled() => Some(failed("the client has left".to_owned())),
+            _ if file.is_cancelled() => Some(failed(CLIENT_LEFT_MESSAGE.to_owned())),
             Some(Err(error)) => Some(error),
             Some(Ok(())) => {
                 let waited = node.now().since(*closed_at.get_or_insert(node.now()));

@@ -4,7 +4,7 @@
 
 use hive_election_api::{DataCopy, ElectionStatus, WaitKind};
 
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Loss, Problem, StartWithout};
 
 /// Only the node with the best copy notes that it waits for disks, so the other nodes find that out
 /// from the same facts.
@@ -29,7 +29,7 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
         let has_record = disks.iter().any(|(_, it)| it.has_data());
         let with_keys = disks.iter().filter(|(_, it)| !has_record && it.info.keys > 0).count();
         let reason = match (view.wait_reason.kind, with_keys) {
-            (WaitKind::Disks, 1..) => &view.wait_reason.text,
+            (WaitKind::Disks | WaitKind::NewestDisk, 1..) => &view.wait_reason.text,
             (_, 2..) if is_complete => "several volumes have data of unknown age",
             _ => return None,
         };
@@ -51,16 +51,22 @@ pub(crate) fn awaited_disks_problem(view: &ElectionStatus, own_name: &str) -> Op
     // itself. The settings prove nothing: the writes may have been made under other ones.
     let recorded = disks.iter().filter_map(|(name, copy)| Some((name, copy, copy.stored?)));
     let loss = match recorded.max_by_key(|(_, copy, stored)| (copy.term, copy.offset, *stored)) {
-        None => "all that is missing, which may be all data".to_owned(),
-        Some((name, _, stored)) if stored.was_master => {
+        None => Loss::All,
+        Some((name, _, stored)) if stored.was_master => Loss::AfterMaster(name.to_string()),
+        Some((name, ..)) => Loss::AfterReplica(name.to_string()),
+    };
+    let lost = match &loss {
+        Loss::All => "all that is missing, which may be all data".to_owned(),
+        Loss::AfterMaster(name) => {
             format!("only the writes of a master that has replaced {name}, if there was one")
         }
-        Some((name, ..)) => {
+        Loss::AfterReplica(name) => {
             format!("all writes that had not reached {name}, the best available replica")
         }
     };
-    let problem = Problem::new(Code::WaitsForDisks, &[&members, &contents, &arguments, &loss]);
-    Some(problem.with_members(missing))
+    let problem = Problem::new(Code::WaitsForDisks, &[&members, &contents, &arguments, &lost]);
+    let offer = StartWithout { members: missing.to_vec(), loss };
+    Some(problem.with_members(missing).with_offers(vec![offer]))
 }
 
 /// Reports that a quorum with a running copy accepts no writes, because too few of its copies count

@@ -189,7 +189,11 @@ fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let code = match view.wait_reason.kind {
         _ if reason.is_empty() => return None,
         // `requested_states` reports a pause, and other files the disks.
-        WaitKind::Nothing | WaitKind::Resume | WaitKind::Disks | WaitKind::DataSets => return None,
+        WaitKind::Nothing
+        | WaitKind::Resume
+        | WaitKind::Disks
+        | WaitKind::NewestDisk
+        | WaitKind::DataSets => return None,
         WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
         WaitKind::Dns => Code::WaitsForDns,
         WaitKind::Node => Code::WaitsForNode,

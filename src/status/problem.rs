@@ -21,6 +21,26 @@ pub struct Problem {
     pub members: Vec<String>,
     /// This is a normal wait of a start or a resize, and has not lasted long.
     pub is_in_progress: bool,
+    /// The `start-without` commands that the message offers.
+    pub offers: Vec<StartWithout>,
+}
+
+/// A `redis-hive start-without` that a person may run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartWithout {
+    pub members: Vec<String>,
+    pub loss: Loss,
+}
+
+/// What a [`StartWithout`] would lose.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// All data of the named members.
+    All,
+    /// The writes of a master that has replaced this member.
+    AfterMaster(String),
+    /// The writes that had not reached this member.
+    AfterReplica(String),
 }
 
 impl Problem {
@@ -41,7 +61,13 @@ impl Problem {
 
     /// A problem whose message has been made elsewhere.
     pub fn with_text(code: Code, text: String) -> Problem {
-        Problem { code, nodes: Vec::new(), text, members: Vec::new(), is_in_progress: false }
+        let (nodes, members, offers) = Default::default();
+        Problem { code, nodes, text, members, is_in_progress: false, offers }
+    }
+
+    #[must_use]
+    pub(crate) fn with_offers(self, offers: Vec<StartWithout>) -> Problem {
+        Problem { offers, ..self }
     }
 
     /// Names the nodes that the commands of the advice act on.

@@ -3,7 +3,7 @@
 
 use hive_election_api::{DataSetHolders, ElectionStatus};
 
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Loss, Problem, StartWithout};
 
 pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec<Problem> {
     let me = view.me.ip;
@@ -20,20 +20,22 @@ pub(crate) fn stored_copy_problems(view: &ElectionStatus, own_name: &str) -> Vec
 fn conflict_problem(sets: &[DataSetHolders]) -> Option<Problem> {
     let choices = sets.iter().map(|set| {
         let others = sets.iter().filter(|other| *other != set).flat_map(|other| &other.members);
-        let others: Vec<&str> = others.map(String::as_str).collect();
+        let offer = StartWithout { members: others.cloned().collect(), loss: Loss::All };
         let keys = match set.keys {
             None => "still loading".to_owned(),
             Some(1) => "1 key".to_owned(),
             Some(keys) => format!("{keys} keys"),
         };
-        let (others, members) = (others.join(" "), set.members.join(" and "));
-        format!(
+        let (others, members) = (offer.members.join(" "), set.members.join(" and "));
+        let text = format!(
             "to keep the data of {members} ({keys}) and overwrite the rest, run \
              `redis-hive start-without {others}`"
-        )
+        );
+        (text, offer)
     });
-    let choices: Vec<String> = choices.collect();
-    (!sets.is_empty()).then(|| Problem::new(Code::LineageConflict, &[&choices.join("; ")]))
+    let (texts, offers): (Vec<String>, _) = choices.unzip();
+    (!sets.is_empty())
+        .then(|| Problem::new(Code::LineageConflict, &[&texts.join("; ")]).with_offers(offers))
 }
 
 #[cfg(test)]

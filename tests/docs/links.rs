@@ -74,6 +74,18 @@ fn all_links_lead_somewhere() {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
+/// The simulator is written from the manual, and its comments name the section behind each expectation.
+#[test]
+fn places_that_the_simulator_names_exist() {
+    let root = Document { path: "README.md".into(), text: String::new() };
+    let files = std::fs::read_dir(repo_root().join("tests/simulation/model")).expect("the model");
+    let sources: String =
+        files.flatten().flat_map(|it| std::fs::read_to_string(it.path())).collect();
+    let targets: Vec<&str> = sources.split('`').filter(|it| it.starts_with("docs/")).collect();
+    assert!(targets.len() > 5, "only {targets:?} were found");
+    targets.iter().for_each(|target| assert_eq!(link_error(&root, target), None, "{target}"));
+}
+
 /// The table of contents is also the sidebar of the site, which has only the pages that it lists.
 #[test]
 fn the_table_of_contents_lists_every_page() {

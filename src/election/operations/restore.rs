@@ -48,6 +48,8 @@ const MAX_REPLIDS: usize = 32;
 const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
 
+pub const LATE_MESSAGE: &str = "the Redis with the file did not become the master in time";
+
 const CANCELLED_MESSAGE: &str = "it was cancelled";
 
 /// Why a request is refused. [`AdminResult::Ineligible`] means that a later attempt may succeed.
@@ -403,7 +405,7 @@ impl Election {
         let revocation = restored
             .cancelled
             .or(self.pause.is_on().then_some(PAUSED_MESSAGE))
-            .or(is_late.then_some("the Redis with the file did not become the master in time"))
+            .or(is_late.then_some(LATE_MESSAGE))
             .filter(|_| restored.is_revocable() && !self.hold.is_active() && !is_promoting);
         let outcome = match serving
             .map(|master| (master, count_holders(&self.facts, &self.sync, &self.pause, &master)))

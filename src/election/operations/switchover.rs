@@ -504,7 +504,7 @@ impl Election {
             ));
         }
         let reason = format!("{motive}hands the leadership to {successor}, which has every byte");
-        Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::Serves))
+        Some(RoleChange::HandOver(cause, reason, successor, transfer, OldMaster::HandedOver))
     }
 
     /// Sends the master an order whose result the switchover waits for.

@@ -43,6 +43,8 @@ pub(crate) enum RoleChange {
 pub(crate) enum OldMaster {
     /// The route to it stays as it is.
     Serves,
+    /// The route stays too, and a switchover has given the successor every byte of it.
+    HandedOver,
     /// The proxies stop forwarding to it.
     Closed,
     /// It is closed, because another copy has won (rules 4.8, 5). If it is the local Redis, no
@@ -253,8 +255,10 @@ impl Election {
             self.hold.continue_after_transfer(&leadership, until);
         }
         let lost_bytes = self.event_log.split_brain_loss();
-        self.report(EventKind::SteppedDown { cause, lost_bytes }, leadership.epoch, reason.clone());
-        if master != OldMaster::Serves {
+        let handed_to = successor.filter(|_| master == OldMaster::HandedOver);
+        let kind = EventKind::SteppedDown { cause, lost_bytes, handed_to };
+        self.report(kind, leadership.epoch, reason.clone());
+        if matches!(master, OldMaster::Closed | OldMaster::Deposed) {
             self.set_route(Route::Hold);
         }
         self.actions.push(Action::LiftFence);

@@ -56,23 +56,22 @@ pub(crate) fn require_disks(
     let with_keys = present.iter().filter(|(_, copy)| copy.info.keys > 0);
     let rivals: Vec<&str> =
         with_keys.map(|(name, _)| *name).filter(|name| !facts.starts_without(name)).collect();
-    let reason = match rivals.len() {
+    Err(match rivals.len() {
         _ if present.iter().any(|(_, copy)| copy.has_data()) => return Ok(()),
         // The site would serve clients with these keys, although no person has promoted it.
-        1.. if facts.settings.is_standby_site => format!(
+        1.. if facts.settings.is_standby_site => WaitKind::Disks.with_text(format!(
             "this standby site has no state file, and the keys on the volume of {} may be its copy \
              of the first site: name that member to `redis-hive start-without` to copy the \
              first site again, or remove --standby-of to serve these keys",
             rivals.join(" and ")
-        ),
-        2.. => format!(
+        )),
+        2.. => WaitKind::NewestDisk.with_text(format!(
             "the volumes of {} have data of unknown age: \
              name all but the newest to `redis-hive start-without`",
             rivals.join(" and ")
-        ),
+        )),
         _ => return Ok(()),
-    };
-    Err(WaitKind::Disks.with_text(reason))
+    })
 }
 
 /// How much longer the hive waits for its missing members; `None` unless the stored copies of a quorum
@@ -142,6 +141,26 @@ pub(crate) fn missing_members(
 
 // --- A person starts without some of them ---
 
+/// Why `start-without` is refused because of one member.
+#[derive(Clone, Copy, Debug)]
+pub enum StartObstacle {
+    Unknown,
+    Running,
+    Unnamed,
+    Loading,
+}
+
+impl StartObstacle {
+    pub fn describe(self, name: &str) -> String {
+        match self {
+            Self::Unknown => format!("{name} is no member: see `redis-hive status`"),
+            Self::Running => format!("{name} is running, and takes part with its data"),
+            Self::Unnamed => format!("{name} is missing too: start it, or name it as well"),
+            Self::Loading => format!("{name} still loads its data: try again when it has finished"),
+        }
+    }
+}
+
 pub(crate) fn validate_start_without(
     facts: &Facts,
     sync: &SyncReplicas,
@@ -180,10 +199,10 @@ pub(crate) fn validate_start_without(
             (_, Some(it)) => return Err(format!("the hive has started: {} leads", it.leader)),
             (None, None) if missing.contains(name) || !conflict.is_empty() => {}
             (None, None) => {
-                return Err(format!("{name} is no member: see `redis-hive status`"));
+                return Err(StartObstacle::Unknown.describe(name));
             }
             (Some((_, copy)), None) if copy.has_data() => {
-                return Err(format!("{name} is running, and takes part with its data"));
+                return Err(StartObstacle::Running.describe(name));
             }
             (Some(_), None) => {}
         }
@@ -192,10 +211,10 @@ pub(crate) fn validate_start_without(
         return Ok(());
     }
     if let Some(name) = missing.iter().find(|name| !names.contains(name)) {
-        return Err(format!("{name} is missing too: start it, or name it as well"));
+        return Err(StartObstacle::Unnamed.describe(name));
     }
     if let Some((name, _)) = present.iter().find(|(_, copy)| copy.info.loading) {
-        return Err(format!("{name} still loads its data: try again when it has finished"));
+        return Err(StartObstacle::Loading.describe(name));
     }
     quorum::unreachable_reason(facts).map_or(Ok(()), Err)
 }

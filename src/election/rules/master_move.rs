@@ -34,6 +34,8 @@ pub(crate) enum MoveReason {
     BetterReach(NodeId, &'static str),
 }
 
+pub const CANNOT_CONFIRM_MESSAGE: &str = "cannot confirm writes";
+
 impl MoveReason {
     pub(crate) fn cause(&self) -> Cause {
         match self {
@@ -51,7 +53,7 @@ impl MoveReason {
             MoveReason::Stopping => "is stopping",
             MoveReason::NoSidecar => "leads for a master without a sidecar",
             MoveReason::LowPriority => "has --priority 0",
-            MoveReason::CannotConfirm => "cannot confirm writes",
+            MoveReason::CannotConfirm => CANNOT_CONFIRM_MESSAGE,
             MoveReason::CannotRecord => "cannot record its copy on its disk",
             MoveReason::BetterReach(..) => "reaches fewer nodes",
             MoveReason::Restore(_) => "lacks the restored data",

@@ -17,7 +17,7 @@ use crate::rules::pause::site_takeover::SiteTakeoverState;
 use crate::rules::{SyncReplicas, compat, surviving_master};
 use crate::{Leadership, Master, NodeId, NodeRole, RedisAddr, Time, WallTime};
 
-pub(crate) const PAUSED_MESSAGE: &str = "failovers are paused: run `redis-hive resume` first";
+pub const PAUSED_MESSAGE: &str = "failovers are paused: run `redis-hive resume` first";
 
 /// Each change of pause mode raises a counter, and the highest counter wins. An operator's request
 /// adds more than an expiry, so extending a pause wins over its simultaneous expiry on other nodes.

@@ -1,7 +1,7 @@
 //! Acts of people on a hive with volumes (ELECTION 9.6, 9.7, 9.9, 9.10). `ablations.rs` runs the
 //! public functions again without their rule.
 
-use hive_election::{AdminResult, Epoch, Term};
+use hive_election::{AdminResult, Epoch, Outcome, Term};
 use hive_operations::standby::has_own_data;
 use hive_simulation::network::PathState;
 use hive_simulation::scenario::{A, B, C, run_scenario};
@@ -149,7 +149,7 @@ fn a_restore_that_no_other_member_records_says_so() {
         w.expect(5 * SEC, "the file is served", |w| w.is_master(receiver));
         w.config.rewrite_time = (300 * SEC, 301 * SEC);
         w.assert_always(50 * SEC, "the restore waits", |_| operation.result().is_none());
-        w.expect_failure(&operation, "only 0 of the 1 other members");
+        w.expect_outcome(&operation, Outcome::Unconfirmed { copies: 0, needed: 1 });
     });
 }
 

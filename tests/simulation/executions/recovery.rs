@@ -7,8 +7,8 @@ use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
 use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
-use hive_simulation::world::{MS, SEC, SimConfig, World};
-use hive_status::problem::Code;
+use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
+use hive_status::problem::{Code, Loss};
 
 use super::volumes::{durable_volumes, start};
 use super::{leader_first, one_sync_replica, two_sync_replicas};
@@ -126,7 +126,7 @@ fn status_promises_only_what_the_records_prove() {
         w.start_node(replica);
         w.run_for(3 * SEC);
         let first = w.read_status(replica).remove(0).problem;
-        assert!(first.contains("would lose all writes that"), "{first}");
+        assert_eq!(first.offers[0].loss, Loss::AfterReplica(host_name(replica).into()), "{first}");
     });
 }
 
@@ -247,7 +247,7 @@ fn a_full_sync_that_would_fail_is_not_started() {
         });
         let first = w.read_status(master).remove(0).problem;
         assert_eq!(first.code, Code::CopyFormat, "{first}");
-        assert!(first.contains("version 7.0.15") && first.contains("version 8.8.0"), "{first}");
+        assert!(first.contains("7.0.15") && first.contains("8.8.0"), "{first}");
 
         w.crash_node(master);
         w.lose_volume(master);

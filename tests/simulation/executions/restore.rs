@@ -1,15 +1,23 @@
 //! A file replaces the data of the hive. Either all nodes take its data and no election brings the
 //! old data back, or the restore fails and changes nothing (ELECTION 2.11, 2.13).
 
-use hive_election::{AdminRequest, MovePolicy, RedisOrder, WaitKind, WaitReason};
+use hive_election::reasons::LATE_MESSAGE;
+use hive_election::{
+    AdminRequest, AdminResult, MovePolicy, Outcome, RedisOrder, WaitKind, WaitReason,
+};
+use hive_operations::restore::{CLIENT_LEFT_MESSAGE, nothing_restored};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::operations::{BackupFile, Operation};
+use hive_simulation::operations::{BROKEN_UPLOAD, BackupFile, Operation};
 use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{leader_first, move_policy, one_sync_replica, two_sync_replicas};
+
+fn expect_nothing_restored(w: &mut World, restore: &Operation, reason: &str) {
+    w.expect_failure(restore, &nothing_restored((AdminResult::Failed, reason.into())).1);
+}
 
 /// Starts a hive and a restore on B, and runs until a random moment of the restore.
 fn start_restore(w: &mut World) -> (Operation, Dataset) {
@@ -410,7 +418,7 @@ fn a_file_that_breaks_off_changes_nothing() {
         w.run_for(MS);
         w.run_up_to(250 * MS);
         w.break_upload();
-        w.expect_failure(&restore, "nothing was restored: the file did not arrive");
+        expect_nothing_restored(w, &restore, BROKEN_UPLOAD);
         w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
         w.assert_converges_without_loss(5 * SEC);
     });
@@ -458,7 +466,7 @@ fn a_restore_that_has_timed_out_wipes_no_later_writes() {
         let restore = restore_on_isolated_replica(w);
         w.write_some(A, 20);
         let expected = w.data(A);
-        w.expect_failure(&restore, "did not become the master in time");
+        expect_nothing_restored(w, &restore, LATE_MESSAGE);
         w.run_up_to(SEC);
         w.heal_network();
         w.assert_converges_to(15 * SEC, expected);
@@ -486,7 +494,7 @@ fn a_restore_whose_copy_was_dropped_fails_although_its_node_becomes_master() {
         w.expect_in_sync(B);
         w.admin_request(B, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
         w.expect(10 * SEC, "B is the master", |w| w.agreed_master() == Some(B));
-        w.expect_failure(&restore, "nothing was restored");
+        expect_nothing_restored(w, &restore, "");
         w.assert_converges_to(5 * SEC, expected);
     });
 }
@@ -501,7 +509,7 @@ fn a_restore_that_the_person_has_ended_does_not_complete_later() {
         w.write_some(A, 20);
         let expected = w.data(A);
         w.heal_network();
-        w.expect_failure(&restore, "the client has left");
+        expect_nothing_restored(w, &restore, CLIENT_LEFT_MESSAGE);
         w.assert_converges_to(15 * SEC, expected);
     });
 }
@@ -709,7 +717,7 @@ fn a_restored_master_is_cut_off_before_it_has_a_replica() {
         w.expect(10 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before + 20);
         assert_eq!(restore.result(), None);
         w.heal_network();
-        w.expect_failure(&restore, "the loaded copy is rescued");
+        w.expect_outcome(&restore, Outcome::Lost);
         w.assert_converges_without_loss(15 * SEC);
     });
 }
@@ -732,7 +740,7 @@ fn a_restore_fails_if_no_node_can_copy_its_master() {
         w.expect(10 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before);
         w.stop_writers();
         set_port(w, PathState::Open);
-        w.expect_failure(&restore, "nothing was restored");
+        expect_nothing_restored(w, &restore, "");
         w.assert_converges_without_loss(15 * SEC);
         let (restore, data) = w.restore(host, 10);
         assert_eq!(w.expect_result(&restore), Ok(()));
@@ -863,7 +871,8 @@ fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
         w.run_for(15 * SEC);
         let WaitReason { kind, text } = w.running_sidecar(A).election.status().wait_reason;
         assert_eq!(kind, WaitKind::Node, "{text}");
-        assert!(text.contains("is silent") && text.contains("remove its address"), "{text}");
+        let silent = w.hosts[C].ip.to_string();
+        assert!(text.contains(&silent) && text.contains("--restore-from"), "{text}");
     });
 }
 

@@ -1,6 +1,7 @@
 //! Writes resume by themselves beside a quorum with K + 1 sound copies, and none is lost (ELECTION
 //! 2.3, 2.8, 8.3, 9.7).
 
+use hive_election::reasons::CANNOT_CONFIRM_MESSAGE;
 use hive_election::{AdminRequest, AdminResult, HexId, Input};
 use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, E, run_scenario};
@@ -313,11 +314,11 @@ fn a_switchover_reports_the_reason_for_which_it_began_even_if_that_has_ended() {
         w.deliver(master, generation, Input::MarkersRefused(true));
         w.expect(SEC, "the status shows the reason", |w| {
             let status = w.running_sidecar(master).election.status();
-            status.activity.contains("because this node cannot confirm writes")
+            status.activity.contains(CANNOT_CONFIRM_MESSAGE)
         });
         w.deliver(master, generation, Input::MarkersRefused(false));
         w.expect(3 * SEC, "the master moves", |w| w.agreed_master().is_some_and(|it| it != master));
         let reason = &w.running_sidecar(master).step_down_reason;
-        assert!(reason.starts_with("cannot confirm writes"), "{reason}");
+        assert!(reason.contains(CANNOT_CONFIRM_MESSAGE), "{reason}");
     });
 }

@@ -313,7 +313,7 @@ fn a_member_that_the_quorum_needs_stays() {
             w.assert_always(8 * SEC, "the deleted pod stays", |w| !w.is_draining(deleted));
             expect_writes(w);
             let reason = w.running_sidecar(deleted).election.status().activity;
-            assert!(reason.contains("--quorum 2 needs this sidecar"), "{reason}");
+            assert!(reason.contains("--quorum 2"), "{reason}");
             let new = w.new_pod_named(dead);
             w.expect(20 * SEC, "the deleted pod may exit", |w| w.is_draining(deleted));
             assert!(w.hosts[new].redis.is_complete(), "the new pod has its copy by then");

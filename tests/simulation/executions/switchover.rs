@@ -290,7 +290,7 @@ fn the_oldest_version_takes_over() {
         w.expect(3 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
         let reason =
             w.running_sidecar(A).switchover_steps.first().expect("A reports the switchover");
-        assert!(reason.contains("7.0.15 is the oldest"), "{reason}");
+        assert!(reason.contains("7.0.15") && !reason.contains("7.4."), "{reason}");
     });
 }
 

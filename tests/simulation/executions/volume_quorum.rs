@@ -1,6 +1,6 @@
 //! A quorum of volumes is enough in the persistent mode (ELECTION 9.4, 9.9, 9.12).
 
-use hive_election::{AdminResult, Epoch, Input, Term, VolumeInput, WriteLevel};
+use hive_election::{AdminResult, Epoch, Input, Outcome, Term, VolumeInput, WriteLevel};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
@@ -555,7 +555,7 @@ fn a_restore_is_not_reported_as_lost_while_a_volume_has_it() {
         }
         w.run_for(200 * MS);
         w.crash_redis(receiver);
-        w.expect_failure(&operation, "shows whether");
+        w.expect_outcome(&operation, Outcome::Undecided);
     });
 }
 

@@ -1,10 +1,11 @@
 //! `--persistence` (ELECTION 9). `ablations.rs` runs the public functions again without their rule.
 
+use hive_election::reasons::StartObstacle;
 use hive_election::{AdminRequest, AdminResult, WaitKind};
 use hive_simulation::network::PathState;
 use hive_simulation::scenario::{A, B, C, run_scenario};
 use hive_simulation::volumes::Fsync;
-use hive_simulation::world::{MS, SEC, SimConfig, World};
+use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
 
 use super::{add_site_latency, leader_first, one_sync_replica};
 
@@ -267,8 +268,8 @@ fn the_durable_mode_starts_without_a_member_and_loses_nothing() {
             w.start_node(host);
         }
         w.assert_always(20 * SEC, "no node leads", |w| w.leader_count() == 0);
-        let (result, text) = w.start_without(second, &[third]);
-        assert!(result == AdminResult::Conflict && text.contains("is running"), "{text}");
+        let refusal = StartObstacle::Running.describe(host_name(third));
+        assert_eq!(w.start_without(second, &[third]), (AdminResult::Conflict, refusal));
         assert_eq!(w.start_without(third, &[master]).0, AdminResult::Done);
         let before = w.history.acknowledged();
         w.expect(5 * SEC, "writes are confirmed", |w| w.history.acknowledged() > before);

@@ -1,4 +1,4 @@
-//! The boundaries of what a hive promises, as "The fault model" in `docs/internals/invariants.md` states them.
+//! The boundaries of what a hive promises, as `docs/internals/invariants.md#the-fault-model` states them.
 //!
 //! A checker names a boundary with [`World::excuses`] where it would otherwise report a violation. What lies
 //! within all boundaries is a fault to fix.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hive_election::{
     AdminRequest, AdminResult, BackupOffer, NodeId, OperationId, OperationRequest, OperationView,
-    RedisAddr, RedisState, ReplId, RunId, Time,
+    Outcome, RedisAddr, RedisState, ReplId, RunId, Time,
 };
 use hive_operations::first_backup::{self, Backup, BackupDirectory, Search};
 use hive_operations::import::{
@@ -25,7 +25,7 @@ use hive_operations::old_server::{Command, OldHiveState, REPLY_TIMEOUT, ServerIn
 use hive_operations::restore::{RdbFile, restore};
 use hive_operations::standby::{self, ImportState, Importer};
 use hive_operations::watcher::{WatchedServers, Watcher};
-use hive_operations::{Event, Node, Refusal};
+use hive_operations::{Event, Node, Refusal, keys_or_reason};
 
 use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
@@ -42,6 +42,8 @@ const TICK: Micros = 10 * MS;
 
 /// A sidecar gives up sending a file after this time.
 const TRANSFER_TIMEOUT: Micros = 40 * SEC;
+
+pub const BROKEN_UPLOAD: &str = "the file did not arrive";
 
 /// The state of all operations in a world.
 #[derive(Default)]
@@ -103,6 +105,8 @@ pub struct Operation(Rc<RefCell<OperationState>>);
 struct OperationState {
     process: ProcessId,
     result: Option<Result<(), String>>,
+    /// The outcome in the election, if the error has told the person of it.
+    outcome: Option<Outcome>,
     /// The person has ended the command, or aborted the import.
     is_cancelled: bool,
     is_forced: bool,
@@ -145,7 +149,11 @@ impl Operation {
 
     /// Whether the person was told that the hive has its earlier data, without a doubt.
     fn has_failed(&self) -> bool {
-        matches!(self.result(), Some(Err(text)) if !text.contains("no master has the new data yet") && !text.contains("serves the new data"))
+        let is_open = matches!(
+            self.0.borrow().outcome,
+            Some(Outcome::Undecided | Outcome::Unconfirmed { .. })
+        );
+        matches!(self.result(), Some(Err(_))) && !is_open
     }
 }
 
@@ -406,7 +414,7 @@ impl World {
         if relay.loaded_syncs > 0 && !redis.follows_loader() {
             *file_result = Some(Ok(()));
         } else if !source.alive || is_late {
-            *file_result = Some(Err((AdminResult::Failed, "the file did not arrive".into())));
+            *file_result = Some(Err((AdminResult::Failed, BROKEN_UPLOAD.into())));
         }
         source.alive
     }
@@ -533,9 +541,17 @@ impl World {
         operation.result().expect("the operation has ended")
     }
 
+    /// Waits until the person is told that the hive has its earlier data. `reason` is a flag, a command, or
+    /// a message that the product exports, so that it stays right when a message is reworded.
     pub fn expect_failure(&mut self, operation: &Operation, reason: &str) {
+        let text = self.expect_result(operation).expect_err("the operation fails");
+        assert!(operation.has_failed() && text.contains(reason), "{text}");
+    }
+
+    /// Waits until the operation ends with the error that explains this outcome.
+    pub fn expect_outcome(&mut self, operation: &Operation, outcome: Outcome) {
         let result = self.expect_result(operation);
-        assert!(result.as_ref().is_err_and(|text| text.contains(reason)), "{result:?}");
+        assert_eq!(operation.0.borrow().outcome, Some(outcome), "{result:?}");
     }
 
     /// The operation that brought this data, and its number: 1 for the first one.
@@ -652,7 +668,14 @@ impl SimNode {
                 }
             });
         }
-        operation.0.borrow_mut().result = Some(result);
+        let is_told = |outcome: &Outcome| match (&result, keys_or_reason(self, outcome)) {
+            (Err(text), Err(reason)) => text.contains(&reason),
+            _ => false,
+        };
+        let id = OperationId(*self.last_id.borrow() - 1);
+        let mut state = operation.0.borrow_mut();
+        state.outcome = self.view().outcome(id).cloned().filter(is_told);
+        state.result = Some(result);
     }
 
     /// Sends a command to the Redis of `server`. The command or its reply may be lost.

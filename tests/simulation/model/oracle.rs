@@ -9,7 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hive_election::AdminResult;
-use hive_status::problem::{Code, Problem};
+use hive_election::reasons::StartObstacle;
+use hive_status::problem::{Code, Loss, Problem, StartWithout};
 
 use crate::fault_model::Boundary;
 use crate::history::{Dataset, WriteId};
@@ -262,13 +263,13 @@ impl Oracle {
         (0..history.next_write()).filter(|it| is_in(these, *it) && !is_in(others, *it)).collect()
     }
 
-    /// "With `--persistence aof`, `appendfsync always` and `--sync-mode required`, a copy still
-    /// counts after its Redis has restarted" (`docs/reference/guarantees.md`).
+    /// In the persistent mode, a restart of Redis is no loss
+    /// (`docs/reference/guarantees.md#a-quorum-of-volumes`).
     fn has_lost_data(&self, host: usize) -> bool {
         let machine = &self.world.hosts[host];
         let is_volume_lost = self.mode == Mode::Persistent && machine.volume.files.is_empty();
         let volume_counts = self.mode == Mode::Persistent && !self.world.config.sync_preferred;
-        // "Each Redis holds a text about its copy", which only its sidecar keeps up to date.
+        // Only the sidecar keeps the metadata up to date (`docs/reference/guarantees.md#split-brain`).
         let redis = &machine.redis;
         let described = redis.metadata.and_then(|text| text.copy).map(|copy| copy.replid);
         let has_other_copy = redis.alive
@@ -391,10 +392,10 @@ impl Oracle {
                 let is_partial = group.len() < self.world.hosts.len();
                 !self.world.excuses(Boundary::FailedProcess, is_partial)
             }
-            // "The last node that is left still serves."
+            // One node is enough (`docs/reference/guarantees.md#without-a-quorum`).
             Mode::Available => true,
-            // "It serves only while two of three nodes are there", or in general: a quorum, K copies
-            // beside the master's, and D - K members with their data or else all D.
+            // These modes need a quorum, K copies beside the master's, and D - K members with their data
+            // or else all D (`docs/reference/guarantees.md#--sync-replicas`).
             Mode::Durable | Mode::Persistent => {
                 group.len() >= config.quorum as usize
                     && present > replicas
@@ -403,7 +404,7 @@ impl Oracle {
         }
     }
 
-    /// "Within `--redis-timeout` + 3 s, plus loading, a full sync, and the 30 s wait for volumes."
+    /// How soon a write must succeed (`docs/internals/invariants.md#the-search-over-lasting-states`).
     fn budget(&self) -> Micros {
         let hosts = &self.world.hosts;
         let has_running_copy = |group: Vec<usize>| {
@@ -527,7 +528,7 @@ impl Oracle {
         let problems = self.world.read_status(pod).into_iter().map(|it| it.problem);
         let problems: Vec<Problem> = problems.collect();
         problems.iter().for_each(|problem| self.world.log(pod, || format!("status: {problem}")));
-        // "If `status` reports that the hive starts by itself, wait."
+        // A person first waits for such a hive (`docs/reference/problems.md#starts-soon`).
         for problem in problems.iter().take_while(|it| has_waited || it.code != Code::StartsSoon) {
             if self.follow_advice(pod, problem, rng)? {
                 self.world.log(pod, || format!("==== the step of {:?} is taken", problem.code));
@@ -553,17 +554,20 @@ impl Oracle {
         };
         Ok(match problem.code {
             Code::WaitsForDisks => {
-                let (missing, loss) = self.quoted_command(problem);
-                (rng.chance(1, 2) && self.start_without(pod, &missing, &loss)?)
+                let StartWithout { members, loss } = &problem.offers[0];
+                let missing = self.hosts_of(members);
+                (rng.chance(1, 2) && self.start_without(pod, &missing, loss)?)
                     || any(self, &missing, Oracle::start_member)
             }
             Code::WaitsForMembers => {
-                let missing = self.named_hosts(problem.split(':').next().unwrap_or_default());
+                let missing = self.hosts_of(&problem.members);
                 any(self, &missing, rng.pick(&[Oracle::start_member, Oracle::replace_member]))
             }
             Code::LineageConflict => self.choose_data_set(pod, problem, rng)?,
             Code::LinkCut => self.repair_link(at[0], at[1]),
-            Code::MemberMissing => any(self, &self.named_hosts(problem), Oracle::start_member),
+            Code::MemberMissing => {
+                any(self, &self.hosts_of(&problem.members), Oracle::start_member)
+            }
             Code::NodeSilent | Code::NodeDeaf => any(self, &at, Oracle::start_member),
             Code::RedisSilent | Code::RedisAbsent | Code::RedisHangs => {
                 any(self, &at, Oracle::start_redis)
@@ -576,7 +580,7 @@ impl Oracle {
                 true
             }
             Code::CopyFormat => any(self, &at, Oracle::upgrade),
-            // "Run `redis-hive status` in the pod of that node."
+            // Only the affected pod has the details (`docs/reference/problems.md#disk-elsewhere`).
             Code::DiskElsewhere | Code::RedisElsewhere => {
                 let other = at.into_iter().find(|it| *it != pod && self.world.is_awake(*it));
                 other.map_or(Ok(false), |other| self.follow_own_problems(other, rng))?
@@ -596,16 +600,9 @@ impl Oracle {
         Ok(false)
     }
 
-    fn named_hosts(&self, text: &str) -> Vec<usize> {
-        let is_named = |host: &usize| text.split([' ', ',']).any(|word| word == host_name(*host));
+    fn hosts_of(&self, members: &[String]) -> Vec<usize> {
+        let is_named = |host: &usize| members.iter().any(|name| name == host_name(*host));
         (0..self.world.hosts.len()).filter(is_named).collect()
-    }
-
-    /// The members in the `start-without` command of this problem, and what that "would lose".
-    fn quoted_command(&self, problem: &str) -> (Vec<usize>, String) {
-        let (_, rest) = problem.split_once("`redis-hive start-without ").expect("a command");
-        let (names, loss) = rest.split_once("` would lose ").expect("a warning");
-        (self.named_hosts(names), loss.to_owned())
     }
 
     /// Switches these members off and starts without them, if the others are a quorum. Checks that
@@ -614,7 +611,7 @@ impl Oracle {
         &mut self,
         pod: usize,
         missing: &[usize],
-        warning: &str,
+        warning: &Loss,
     ) -> Result<bool, String> {
         let stays = |host: &usize| {
             self.world.is_awake(*host) && !missing.contains(host) && self.is_linked(pod, *host)
@@ -628,7 +625,12 @@ impl Oracle {
         {
             return Ok(false);
         }
-        let best = self.named_hosts(warning).first().copied();
+        let best = match warning {
+            Loss::All => None,
+            Loss::AfterMaster(name) | Loss::AfterReplica(name) => {
+                Some(self.hosts_of(std::slice::from_ref(name))[0])
+            }
+        };
         let kept = best.map(|host| self.world.hosts[host].volume.files);
         self.apply_fault(|world| missing.iter().for_each(|host| world.crash_node(*host)));
         self.run_until(DETECTION, |_| false);
@@ -646,12 +648,11 @@ impl Oracle {
             _ => return Err(format!("start-without fails: {result:?}, {answer}")),
         };
         let (history, lost) = (&self.world.history, self.unexcused_loss(master));
-        let is_promised = |write: &&WriteId| match kept {
-            Some(kept) => history.is_prefix(history.dataset_after(**write), kept),
-            None => !warning.starts_with("all that is missing"),
+        let is_promised = |write: &&WriteId| {
+            kept.is_some_and(|kept| history.is_prefix(history.dataset_after(**write), kept))
         };
         if let count @ 1.. = lost.iter().filter(is_promised).count() {
-            return Err(format!("start-without loses more than status said: {count}, {warning}"));
+            return Err(format!("start-without loses more than status said: {count}, {warning:?}"));
         }
         self.excused
             .extend(lost.iter().filter(|_| self.world.excuses(Boundary::DiscardedByPerson, true)));
@@ -666,13 +667,12 @@ impl Oracle {
     fn choose_data_set(
         &mut self,
         pod: usize,
-        problem: &str,
+        problem: &Problem,
         rng: &mut Rng,
     ) -> Result<bool, String> {
         let has_redis = |host: &usize| self.world.is_awake(*host) && self.is_linked(pod, *host);
         let Some(pod) = self.data_members().into_iter().find(has_redis) else { return Ok(false) };
-        let commands: Vec<&str> = problem.split('`').skip(1).step_by(2).collect();
-        let discarded = self.named_hosts(rng.pick(&commands));
+        let discarded = self.hosts_of(&rng.pick(&Vec::from_iter(&problem.offers)).members);
         let data: Vec<Dataset> =
             discarded.iter().map(|it| self.world.hosts[*it].volume.files).collect();
         let has_disk_fault = self.data_members().into_iter().any(|host| self.has_disk_fault(host));
@@ -700,7 +700,8 @@ impl Oracle {
 
     fn run_start_without(&mut self, pod: usize, names: &[usize]) -> (AdminResult, String) {
         let first = self.world.start_without(pod, names);
-        if !first.1.contains("try again when it has finished") {
+        let still_loads = |host| first.1 == StartObstacle::Loading.describe(host_name(host));
+        if !(0..self.world.hosts.len()).any(still_loads) {
             return first;
         }
         self.run_until(self.budget(), |world| {
@@ -733,8 +734,7 @@ impl Oracle {
         was_cut
     }
 
-    /// "Start it elsewhere under the same name, with an empty volume: only writes that no other copy
-    /// has are lost."
+    /// Gives the member an empty volume (`docs/reference/problems.md#waits-for-members`).
     fn replace_member(&mut self, host: usize) -> bool {
         self.apply_fault(|world| {
             world.crash_node(host);

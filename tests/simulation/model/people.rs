@@ -2,8 +2,8 @@
 //! choose when it asks them to.
 
 use hive_election::{
-    AdminRequest, AdminResult, DataSetHolders, Epoch, LineageId, Position, Record, Term, WallTime,
-    WriteLevel,
+    AdminRequest, AdminResult, DataSetHolders, Epoch, LineageId, Position, Record, Term, WaitKind,
+    WallTime, WriteLevel,
 };
 
 use crate::fault_model::Boundary;
@@ -110,7 +110,7 @@ impl World {
         let Some(newest) = rivals.pop().filter(|_| !rivals.is_empty()) else { return };
         let asks = |w: &World| {
             let mut sidecars = w.hosts.iter().filter_map(|host| host.sidecar.as_ref());
-            sidecars.any(|it| it.election.status().wait_reason.text.contains("all but the newest"))
+            sidecars.any(|it| it.election.status().wait_reason.kind == WaitKind::NewestDisk)
         };
         if self.run_until(10 * SEC, |w| asks(w) || w.agreed_leader().is_some())
             && self.excuses(Boundary::NeedsPerson, asks(self))
@@ -176,7 +176,7 @@ impl World {
                 self.inject_fault(rng.pick(&[Fault::Switchover, Fault::TotalPowerCut]), false, rng);
                 self.run_for(rng.between(0, 2 * SEC));
                 if self.await_sound_volumes() {
-                    // As the manual says, the flag comes before the snapshot.
+                    // The flag comes before the snapshot (`docs/operate/volumes.md#a-volume-is-lost`).
                     self.hosts[host].waits_for_all_volumes = true;
                     self.restart_with_volumes(&[host], rng, |w| {
                         drop(w.replace_volume(host, snapshot))

@@ -94,6 +94,8 @@ pub struct Sidecar {
     pub switchover_steps: Vec<String>,
     /// The reason that it reported for its last step-down.
     pub step_down_reason: String,
+    /// The successor, if its last leadership has ended in a switchover.
+    pub handed_to: Option<NodeId>,
     /// The number of lost bytes that it reported last.
     pub reported_lost_bytes: Option<u64>,
     /// The leadership that it reported last.
@@ -199,6 +201,7 @@ impl World {
             held_since: None,
             switchover_steps: Vec::new(),
             step_down_reason: String::new(),
+            handed_to: None,
             reported_lost_bytes: None,
             reported_leadership: None,
             sessions: SessionTracker::default(),

@@ -158,7 +158,7 @@ impl World {
     /// Whether the last leadership of this node has ended in a switchover.
     pub(crate) fn has_handed_over(&self, host: usize) -> bool {
         let sidecar = self.hosts[host].sidecar.as_ref();
-        sidecar.is_some_and(|it| it.step_down_reason.ends_with("which has every byte"))
+        sidecar.is_some_and(|it| it.handed_to.is_some())
     }
 
     /// If the promotion of this host's Redis is part of a switchover, the host of the old master.
@@ -187,9 +187,8 @@ impl World {
         }
         // An acting leader that promotes its own Redis sends no transfer. It demotes the old master
         // first.
-        let to_itself = format!("to {}:", addr.ip);
-        let is_successor = self.has_handed_over(host)
-            && self.running_sidecar(host).step_down_reason.contains(&to_itself);
+        let sidecar = self.hosts[host].sidecar.as_ref()?;
+        let is_successor = sidecar.handed_to == Some(sidecar.me);
         let announcement = announced.last().filter(|it| it.host == host && is_successor)?;
         let old = self.host_of_run(announcement.run_id).filter(|old| *old != host)?;
         let redis = &self.hosts[old].redis;

@@ -173,13 +173,15 @@ impl World {
             }
             let data = self.data(host);
             let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
-            if let EventKind::SteppedDown { .. } = kind {
+            if let EventKind::SteppedDown { handed_to, .. } = kind {
+                sidecar.handed_to = handed_to;
                 sidecar.step_down_reason.clone_from(&reason);
             }
             match kind {
                 EventKind::SteppedDown {
                     cause: Cause::SplitBrain | Cause::BetterReach,
                     lost_bytes,
+                    ..
                 } => {
                     sidecar.reported_lost_bytes = lost_bytes;
                     self.allow_discarding(host, Boundary::UnconfirmedWrites);
