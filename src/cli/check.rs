@@ -955,11 +955,7 @@ mod tests {
         assert_eq!(check_clock(valid_time).level, FindingLevel::Ok);
     }
 
-    fn findings_for(
-        bind: &str,
-        secrets: Secrets,
-        file: Option<PathBuf>,
-    ) -> Vec<(FindingLevel, String)> {
+    fn findings_for(bind: &str, secrets: Secrets, file: Option<PathBuf>) -> Vec<Finding> {
         let bind = format!("--bind={bind}");
         let line = ["redis-hive", "check", "--peer=10.0.0.2", &bind];
         let (cli, _) = crate::cli::args::parse(line).expect("a command line");
@@ -967,13 +963,13 @@ mod tests {
         let mut config =
             Config::from_flags(&args.flags, &Outside::default()).expect("settings").config;
         config.secrets = SecretSource { secrets: Arc::new(secrets), file };
-        check_secret(&config).into_iter().map(|finding| (finding.level, finding.seen)).collect()
+        check_secret(&config)
     }
 
     #[test]
     fn an_open_peer_port_is_a_warning_unless_on_loopback() {
-        assert_eq!(findings_for("::", Secrets::default(), None)[0].0, FindingLevel::Warn);
-        assert_eq!(findings_for("127.0.0.1", Secrets::default(), None)[0].0, FindingLevel::Ok);
+        assert_eq!(findings_for("::", Secrets::default(), None)[0].level, FindingLevel::Warn);
+        assert_eq!(findings_for("127.0.0.1", Secrets::default(), None)[0].level, FindingLevel::Ok);
     }
 
     #[test]
@@ -987,17 +983,13 @@ mod tests {
         };
         mode(0o440);
         let findings = findings_for("::", secrets(&long_secret), Some(file.clone()));
-        assert_eq!((findings.len(), findings[0].0), (1, FindingLevel::Ok));
+        assert_eq!((findings.len(), findings[0].level), (1, FindingLevel::Ok));
         mode(0o444);
         let short = format!("{long_secret}\n{}", "s".repeat(RECOMMENDED_SECRET_LEN - 1));
         let findings = findings_for("::", secrets(&short), Some(file.clone()));
         std::fs::remove_file(&file).expect("the file");
-        assert_eq!(findings.len(), 2);
-        assert!(findings.iter().all(|(level, _)| *level == FindingLevel::Warn), "{findings:?}");
-        assert!(
-            findings[0].1.contains("shorter") && findings[1].1.contains("every user"),
-            "{findings:?}"
-        );
+        let found = Vec::from_iter(findings.iter().map(|it| (&*it.id, it.level)));
+        assert_eq!(found, ["secret.short", "secret.readable"].map(|id| (id, FindingLevel::Warn)));
         assert!(!format!("{findings:?}").contains(&long_secret), "{findings:?}");
     }
 
@@ -1056,7 +1048,6 @@ mod tests {
     #[test]
     fn the_totals_are_printed_last() {
         let warning = Finding::warn("clock.unset", "a", "b", "c");
-        let text = findings_to_text(&[bad_finding("x"), warning], false);
-        assert!(text.ends_with("\n1 to fix, 1 to think about; each says how\n"), "{text}");
+        insta::assert_snapshot!(findings_to_text(&[bad_finding("x"), warning], false));
     }
 }

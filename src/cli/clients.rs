@@ -187,13 +187,8 @@ mod tests {
     #[test]
     fn the_table_has_a_row_for_each_client() {
         let text = render_clients(&example_clients(), &NodeDirectory::default(), usize::MAX);
-        let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], "12 clients of 10.0.0.1: shop 12");
-        let first = "10.0.0.9:40001  shop  forwarded  2 h   3 s  2.0 KiB  12 B  write   0  shared      redis-py  5.0.1    -";
-        assert_eq!(lines[2], first);
-        assert!(lines[1].starts_with("ADDRESS         USER  STATE      AGE  IDLE"), "{text}");
-        assert!(lines[3].ends_with("a?[2Jb"), "control characters are removed: {text}");
-        assert_eq!(lines[4], "10 more: see --limit");
+        assert!(!text.contains('\x1b'), "control characters are removed: {text}");
+        insta::assert_snapshot!(text);
     }
 
     #[test]

@@ -545,34 +545,15 @@ mod tests {
             last_wait,
             ..SyncReplicasStatus::default()
         };
-        assert_eq!(
-            describe_sync_replicas(&sync),
-            "A write waits for 1 replica; 0 can confirm it now, the last time in 0.7 ms. \
-             Writes have waited since 6:00: 10.0.0.2 does not answer."
-        );
-        assert!(
-            describe_sync_replicas(&SyncReplicasStatus::default()).contains("not yet in force")
-        );
+        let texts = [sync, SyncReplicasStatus::default()].map(|it| describe_sync_replicas(&it));
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
     fn a_failover_is_explained_in_sentences() {
         let text = explain_change(&example_status(), &[failover()], None)
             .expect("the journal has the change");
-        assert_eq!(
-            explain_present(&example_status(), &[failover()]) + &text,
-            "Writes work.\n\
-             The master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z, epoch 7 (asked\n\
-             10.0.0.2).\n\
-             Epoch 7 began with a failover (unplanned) at 2026-11-21T06:00:07.000Z: the\n\
-             master moved from 10.0.0.3:6379 to 10.0.0.1:6379. 10.0.0.1 became the leader.\n\
-             Why: 10.0.0.3:6390 is silent or gone.\n\
-             Candidates: 10.0.0.1 with a complete copy, offset 99, 7 keys, priority 100.\n\
-             10.0.0.2 voted for 10.0.0.1 in epoch 7.\n\
-             It took 45.0 ms (asking for reachable nodes 40.0 ms, promoting Redis 5.0 ms).\n\
-             Clients of this node waited for 30.5 ms.\n\
-             Lost: 120 bytes that the old master had reported and the new one does not have.\n"
-        );
+        insta::assert_snapshot!(explain_present(&example_status(), &[failover()]) + &text);
     }
 
     #[test]
@@ -583,11 +564,7 @@ mod tests {
         let diagnoses = sort_by_cause(vec![Problem::new(Code::NoLeader, &[]), quorum]);
         status.diagnosis = diagnoses.iter().map(Diagnosis::from).collect();
         status.last_outage = Some(Outage { ms: 45_000, ..Outage::default() });
-        let text = explain_present(&status, &[failover()]).replace('\n', " ");
-        let first = "Writes have been down for 45.0 s at 10.0.0.2. Cause: 10.0.0.2 cannot lead without a \
-                     quorum: only 1 node is reachable [no-quorum]. So: this sidecar knows no leader, so \
-                     its clients cannot write. `redis-hive status` shows what to do.";
-        assert!(text.starts_with(first) && text.ends_with(" Earlier: "), "{text}");
+        insta::assert_snapshot!(explain_present(&status, &[failover()]));
     }
 
     #[test]
@@ -656,10 +633,7 @@ mod tests {
         ];
         let text =
             explain_change(&example_status(), &journal, None).expect("the journal has the change");
-        assert!(
-            text.contains("\nRestored: Ada at 10.0.0.9 restored dump.rdb: 7 keys.\n"),
-            "{text}"
-        );
+        assert!(text.contains(&journal[1].reason), "{text}");
         // The journal of a node that started after the restore.
         let late_journal = [transition(9, TransitionKind::Leads, 1, 1), journal[1].clone()];
         let names_requester = |epoch| {
@@ -679,10 +653,7 @@ mod tests {
         let wins = [entry(2, 3, "old"), entry(5, 0, "has the best disk"), entry(6, 1, "continues")];
         let text =
             |epoch, to| describe_win(&transition(epoch, TransitionKind::Follows, 0, to), &wins);
-        assert_eq!(
-            text(6, 1).as_deref(),
-            Some("The winner of epoch 5, 10.0.0.1, has the best disk.")
-        );
+        insta::assert_snapshot!(text(6, 1).expect("a reason"));
         assert_eq!((text(1, 1), text(6, 2)), (None, None));
     }
 
@@ -690,7 +661,7 @@ mod tests {
     fn nodes_that_could_not_be_asked_are_named() {
         assert_eq!(describe_silent_nodes(&example_status(), &[]), "");
         let text = describe_silent_nodes(&example_status(), &[[10, 0, 0, 1].into()]);
-        assert!(text.starts_with("Not included: requests to 10.0.0.1, whose"), "{text}");
+        assert!(text.contains("10.0.0.1"), "{text}");
     }
 
     #[test]
@@ -705,24 +676,20 @@ mod tests {
         assert_eq!(selected_epoch(Some(8)), Some(8));
         assert_eq!(selected_epoch(Some(5)), Some(5));
         assert_eq!(selected_epoch(Some(6)), None);
-        assert_eq!(format_epoch_range(&journal), "epochs 5 to 8");
-        assert_eq!(format_epoch_range(&journal[..1]), "epoch 5");
-        let text = explain_change(&example_status(), &journal, Some(8))
-            .expect("the journal has the change")
-            .replace('\n', " ");
-        assert!(text.contains("with the same master, 10.0.0.1:6379"), "{text}");
-        let text = explain_present(&example_status(), &journal);
-        assert!(text.contains("master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z"), "{text}");
         let split = Transition {
             cause: "two_leaders".to_owned(),
             reason: "10.0.0.3:6390 stepped down: continuing in a new epoch".to_owned(),
             bytes_given_up: Some(2_707),
             ..transition(9, TransitionKind::Leads, 1, 1)
         };
-        let text = explain_change(&example_status(), &[failover(), split], None)
-            .expect("the journal has the change");
-        assert!(text.contains("Why: 10.0.0.3:6390 stepped down: "), "{text}");
-        assert!(text.contains("Lost: 2707 bytes that only the other leader had."), "{text}");
+        let texts = [
+            format_epoch_range(&journal),
+            format_epoch_range(&journal[..1]),
+            explain_change(&example_status(), &journal, Some(8)).expect("a change"),
+            explain_present(&example_status(), &journal),
+            explain_change(&example_status(), &[failover(), split], None).expect("a change"),
+        ];
+        insta::assert_snapshot!(texts.join("\n"));
         let stepped_down = transition(9, TransitionKind::SteppedDown, 1, 1);
         assert_eq!(select_transition(&[stepped_down], None), None);
     }

@@ -368,8 +368,8 @@ mod tests {
         };
         let refused = r#"{"verdict":"refused","text":"the request needs the secret"}"#;
         assert_eq!(parse(401, refused), Err("the request needs the secret".to_owned()));
-        assert_eq!(parse(404, ""), Err("x runs a version that has no list".to_owned()));
-        assert_eq!(parse(503, "busy\n"), Err("x answers 503: busy".to_owned()));
+        let texts = [parse(404, ""), parse(503, "busy\n")].map(Result::unwrap_err);
+        insta::assert_snapshot!(texts.join("\n"));
         assert_eq!(parse(200, r#"{"verdict":"done","text":"moved"}"#), Ok("moved".to_owned()));
     }
 

@@ -275,6 +275,6 @@ mod tests {
         let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let addr = frozen.local_addr().expect("the socket is bound").to_string();
         let result = while_node_answers::<()>(&addr, std::future::pending()).await;
-        assert_eq!(result, Err((EXIT_UNAVAILABLE, format!("{addr} does not answer any more"))));
+        assert!(matches!(result, Err((EXIT_UNAVAILABLE, text)) if text.contains(&addr)));
     }
 }

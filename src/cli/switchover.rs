@@ -201,46 +201,36 @@ mod tests {
             modify(&mut latest);
             describe_switchover_phase(Some(&before), Some(&latest))
         };
-        assert_eq!(describe(|_| ()), "waiting for the leader, 10.0.0.1");
-        let change =
-            describe(|latest| latest.change = "the master moves to 10.0.0.3: waiting".to_owned());
-        assert_eq!(change, "the master moves to 10.0.0.3: waiting");
-        assert_eq!(
-            describe(|latest| latest.role = ReportedRole::Candidate),
-            "waiting for the new leader"
-        );
-        let moved = describe(|latest| latest.master = "10.0.0.3:6379".parse().ok());
-        assert_eq!(moved, "10.0.0.3:6379 is the master, the replicas connect to it");
-        assert_eq!(describe_switchover_phase(Some(&before), None), "the node does not answer");
-        assert_eq!(
+        let texts = [
+            describe(|_| ()),
+            describe(|it| it.change = "the master moves to 10.0.0.3: waiting".to_owned()),
+            describe(|it| it.role = ReportedRole::Candidate),
+            describe(|it| it.master = "10.0.0.3:6379".parse().ok()),
+            describe_switchover_phase(Some(&before), None),
             describe_switchover_phase(None, Some(&before)),
-            "waiting for the leader, 10.0.0.1"
-        );
+        ];
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
-    fn copies_of_witnesses_are_not_waited_for() {
-        let mut status = example_status();
-        let describe = |status: &Status| {
-            let copies = CopyCounts::from_status(status);
-            (copies.all_reachable_in_sync(), copies.describe(""))
+    fn copies_of_witnesses_and_silent_nodes_are_not_waited_for() {
+        let describe = |is_done, change: fn(&mut Status)| {
+            let mut status = example_status();
+            change(&mut status);
+            let copies = CopyCounts::from_status(&status);
+            assert_eq!(copies.all_reachable_in_sync(), is_done, "{}", copies.describe(""));
+            copies.describe("")
         };
-        assert_eq!(describe(&status), (true, "all 3 copies are in sync".to_owned()));
-        status.redis.current = false;
-        assert_eq!(describe(&status), (false, "2 of 3 copies are in sync".to_owned()));
-        status.role = ReportedRole::Witness;
-        assert_eq!(describe(&status), (true, "all 2 copies are in sync".to_owned()));
-    }
-
-    #[test]
-    fn a_silent_node_has_no_copy_in_sync() {
-        let mut status = example_status();
-        status.peers[1].reachable = false;
-        let copies = CopyCounts::from_status(&status);
-        assert!(copies.all_reachable_in_sync(), "the command does not wait for a dead machine");
-        assert_eq!(copies.describe(""), "2 of 3 copies are in sync; 10.0.0.3 does not answer");
-        // A node that was shut down on purpose does not count as a missing copy.
-        status.peers[1].role = Some(ReportedRole::Draining);
-        assert_eq!(CopyCounts::from_status(&status).describe(""), "all 2 copies are in sync");
+        let texts = [
+            describe(true, |_| ()),
+            describe(false, |it| it.redis.current = false),
+            describe(true, |it| (it.redis.current, it.role) = (false, ReportedRole::Witness)),
+            describe(true, |it| it.peers[1].reachable = false),
+            // A node that was shut down on purpose does not count as a missing copy.
+            describe(true, |it| {
+                (it.peers[1].reachable, it.peers[1].role) = (false, Some(ReportedRole::Draining))
+            }),
+        ];
+        insta::assert_snapshot!(texts.join("\n"));
     }
 }

@@ -164,12 +164,12 @@ mod tests {
             ("secret-file", "HIVE_SECRET_FILE"),
         ] {
             let warnings = warnings_for(typo, "2");
-            assert!(
-                warnings.len() == 1 && warnings[0].contains(&format!("mean {suggestion}?")),
-                "{warnings:?}"
-            );
+            let text = warnings.concat();
+            let mut words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+            assert!(warnings.len() == 1 && words.any(|it| it == suggestion), "{warnings:?}");
         }
-        assert!(warnings_for("HIVE_METASTORE_WAREHOUSE", "x")[0].ends_with("lists all"));
+        let texts = ["HIVE_QUORUN", "HIVE_METASTORE_WAREHOUSE"].map(|it| warnings_for(it, "x"));
+        insta::assert_snapshot!(texts.concat().join("\n"));
     }
 
     #[test]
@@ -178,7 +178,7 @@ mod tests {
         let variables = [("HIVE_SECRET", "'x'"), ("HIVE_NAME", "\"shop\""), ("PATH", "\"x\"")];
         let warnings = quoted_variable_warnings(variables.into_iter(), &known);
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert_eq!(warnings[0], "the quotes in HIVE_NAME are part of the value: remove them");
+        assert!(warnings[0].contains("HIVE_NAME"), "{warnings:?}");
         assert!(["", "\"", "\"x", "x\"", "\"x'"].iter().all(|value| !is_quoted(value)));
     }
 

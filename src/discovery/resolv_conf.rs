@@ -249,27 +249,26 @@ mod tests {
     #[test]
     fn only_the_invalid_line_is_ignored() {
         let long = "x".repeat(64);
-        for (invalid, expected) in [
-            ("search foo..bar lan", "line 2: `foo..bar` is no domain"),
-            ("search -- lan", "line 2: `--` is no domain"),
-            ("search lan .bad", "line 2: `.bad` is no domain"),
-            (&format!("search lan {long}"), "line 2: `xxx"),
-            ("search lan büro", "line 2: `büro` is no domain"),
-            ("search lan a,b", "line 2: `a,b` is no domain"),
-            (
-                "search lan\nnameserver ns.example.org",
-                "line 3: `ns.example.org` is not an IP address",
-            ),
-            ("search lan\nnameserver", "line 3: `` is not an IP address"),
-            ("search lan\nnameserver 10.0.0.300", "line 3: `10.0.0.300` is not an IP address"),
-            ("search lan\noptions ndots:many", "line 3: `ndots:many` has no number"),
+        let mut texts = Vec::new();
+        for invalid in [
+            "search foo..bar lan",
+            "search -- lan",
+            "search lan .bad",
+            &format!("search lan {long}"),
+            "search lan büro",
+            "search lan a,b",
+            "search lan\nnameserver ns.example.org",
+            "search lan\nnameserver",
+            "search lan\nnameserver 10.0.0.300",
+            "search lan\noptions ndots:many",
         ] {
             let conf = ResolvConf::parse(&format!("nameserver 10.0.0.1\n{invalid}\n"));
             assert_eq!(conf.domains, ["lan"], "{invalid}");
             assert_eq!(conf.servers.len(), 1, "{invalid}");
             assert_eq!(conf.warnings.len(), 1, "{invalid}");
-            assert!(conf.warnings[0].contains(expected), "{invalid}: {}", conf.warnings[0]);
+            texts.extend(conf.warnings);
         }
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]

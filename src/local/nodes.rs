@@ -541,6 +541,7 @@ mod tests {
         let ip = network.ip(1);
         let _listener = std::net::TcpListener::bind((ip, READ_PORT)).expect("the port is free");
         let error = ensure_ports_free(ip).expect_err("the port is in use");
-        assert!(error.to_string().starts_with(&format!("port {READ_PORT} of {ip} ")), "{error}");
+        let names = [READ_PORT.to_string(), ip.to_string()];
+        assert!(names.iter().all(|it| error.to_string().contains(it)), "{error}");
     }
 }

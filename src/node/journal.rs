@@ -848,16 +848,18 @@ mod tests {
         assert_eq!(journal.entries.last_entries(1)[0].phases[0].us, 2_000);
     }
 
-    /// Collects the level and the message of each line at `info` and above.
+    /// Collects the level and the `event` of each line at `info` and above.
     #[derive(Clone, Default)]
     struct CapturedLogs(Arc<Mutex<Vec<String>>>);
 
     struct CapturedLine(String);
 
     impl Visit for CapturedLine {
-        fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-            if field.name() == "message" {
-                self.0.push_str(&format!(" {value:?}"));
+        fn record_debug(&mut self, _: &Field, _: &dyn std::fmt::Debug) {}
+
+        fn record_str(&mut self, field: &Field, value: &str) {
+            if field.name() == "event" {
+                self.0.push_str(&format!(" {value}"));
             }
         }
     }
@@ -897,30 +899,19 @@ mod tests {
             EventKind::Waiting,
             EventKind::Warning,
         ]);
-        assert_eq!(
-            lines,
-            [
-                "INFO this node is the leader",
-                "INFO leader lost, election started",
-                "INFO waiting",
-                "WARN needs attention"
-            ]
-        );
+        assert_eq!(lines, ["INFO leads", "INFO leader_lost", "INFO waiting", "WARN warning"]);
     }
 
     #[test]
     fn lost_bytes_are_a_warning() {
         let lines = logged([0, 7].map(|bytes| EventKind::BytesLost { bytes }));
-        assert_eq!(
-            lines,
-            ["INFO bytes lost with the old master", "WARN bytes lost with the old master"]
-        );
+        assert_eq!(lines, ["INFO bytes_lost", "WARN bytes_lost"]);
     }
 
     #[test]
     fn a_new_route_is_logged_if_clients_waited_for_it() {
         let served = |held| EventKind::ClientsServed { master: redis_addr(1), held_for: held };
         let lines = logged([None, None, Some(Duration::ZERO)].map(served));
-        assert_eq!(lines, ["INFO clients are served"; 2]);
+        assert_eq!(lines, ["INFO clients_served"; 2]);
     }
 }

@@ -277,7 +277,7 @@ mod tests {
             .collect();
         assert_eq!(address_limit_problem(listed[1..].iter().chain(&listed[1..])), None);
         let problem = address_limit_problem(listed.iter()).expect("one is left out");
-        assert!(problem.starts_with("DNS lists 257 addresses"), "{problem}");
+        assert!(problem.code == Code::TooManyAddresses && problem.contains("257"), "{problem}");
     }
 
     #[test]

@@ -593,6 +593,7 @@ impl SkippedCommands {
 
 #[cfg(test)]
 mod tests {
+    extern crate std;
 
     use hive_election_api::examples::copy;
 
@@ -614,5 +615,13 @@ mod tests {
         assert_eq!(read(1, 2, 1), 3, "the new copy is not loaded yet");
         assert_eq!(read(1, 2, 2), 0);
         assert_eq!(read(2, 3, 3), 1, "the error may have come after the new copy");
+    }
+
+    #[test]
+    fn a_failed_cutover_says_whether_the_old_server_may_accept_writes_again() {
+        let outcomes =
+            [Outcome::Lost, Outcome::Undecided, Outcome::Unconfirmed { copies: 0, needed: 1 }];
+        let texts = outcomes.map(|it| with_advice(&format!("{it:?}"), &it, &WriteStop::Detached));
+        insta::assert_snapshot!(texts.join("\n"));
     }
 }

@@ -270,10 +270,14 @@ mod tests {
         assert!(keyring.secrets().accepts(OLD));
         let problem = keyring.problem().expect("a problem");
         assert!(keyring.read_age().is_some());
-        assert!(problem.contains("hive-secret: the secret in line 1 is shorter"), "{problem}");
+        assert!(
+            problem.contains("hive-secret")
+                && problem.contains(&SecretsError::TooShort(1).to_string()),
+            "{problem}"
+        );
         std::fs::remove_file(mount.0.join("..data")).expect("the link");
         wait_for_change(&mut keyring).await;
-        assert!(keyring.problem().expect("a problem").contains("cannot read"));
+        assert!(matches!(keyring.0.borrow().error, Some(SecretsError::Unreadable { .. })));
         let repaired_at = Instant::now();
         mount.swap("3", OLD);
         wait_for_change(&mut keyring).await;

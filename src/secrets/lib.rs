@@ -362,13 +362,13 @@ mod tests {
         std::fs::write(&file, vec![b'#'; MAX_FILE_BYTES + 1]).expect("a file");
         assert_eq!(Secrets::read(&file), Err(SecretsError::FileTooLong(MAX_FILE_BYTES)));
         for (bytes, expected) in [
-            (vec![b'#'; MAX_FILE_BYTES], "there is no secret in it"),
-            (b"#\n\xff\xff".to_vec(), "line 2 is no text: save it as UTF-8"),
-            (b"#\nshort".to_vec(), "the secret in line 2 is shorter than 16 characters"),
+            (vec![b'#'; MAX_FILE_BYTES], SecretsError::Empty),
+            (b"#\n\xff\xff".to_vec(), NoText(2).into()),
+            (b"#\nshort".to_vec(), SecretsError::TooShort(2)),
         ] {
             std::fs::write(&file, bytes).expect("a file");
-            let error = Secrets::read(&file).expect_err("no secret").to_string();
-            assert_eq!(error, format!("{}: {expected}", file.display()));
+            let error = SecretsError::In { path: file.clone(), why: Box::new(expected) };
+            assert_eq!(Secrets::read(&file), Err(error));
         }
         std::fs::remove_file(&file).expect("the file");
     }

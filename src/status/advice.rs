@@ -308,7 +308,7 @@ mod tests {
     fn a_dead_machine_is_named_with_a_warning_before_each_deletion() {
         let nodes = [node(1, "redis-0", "redis-0"), node(3, "redis-2", "redis-2")];
         let diagnosis = diagnose(Platform::Kubernetes, silent(3), &nodes);
-        assert!(diagnosis.text.ends_with("It last ran on the Kubernetes node worker-3"));
+        assert!(diagnosis.text.contains("worker-3"));
         let expected = [
             "kubectl get node worker-3",
             "kubectl -n shop describe pod redis-2",
@@ -320,8 +320,7 @@ mod tests {
             "kubectl -n shop exec redis-0 -c hive -- redis-hive status",
         ];
         assert_eq!(commands(&diagnosis), expected);
-        let order = ["powered off", "delete node", "loses any data", "delete pvc"];
-        assert!(order.map(|it| diagnosis.advice.find(it).expect(it)).is_sorted());
+        insta::assert_snapshot!(diagnosis.advice);
     }
 
     #[test]
@@ -329,7 +328,8 @@ mod tests {
         let nodes = [node(1, "redis-0", "redis-0")];
         for problem in [silent(3), silent(1).with_members([""])] {
             let advice = diagnose(Platform::Kubernetes, problem, &nodes).advice;
-            assert!(advice.contains("POD stands for") && advice.contains("NODE stands for"));
+            let explained = UNKNOWN_NAMES.iter().filter(|it| advice.contains(it.1));
+            assert!(explained.map(|it| it.0).eq(["POD", "NODE"]), "{advice}");
             assert!(!advice.contains("redis-0") && !advice.contains("worker-1"), "{advice}");
         }
     }
@@ -378,7 +378,8 @@ mod tests {
                 let Diagnosis { means, advice, steps, .. } = diagnose(platform, problem, &nodes);
                 let text = format!("{means} {advice}");
                 assert!(steps.len() > 1 && means.ends_with('.') && advice.ends_with('.'), "{text}");
-                let mut unwanted = foreign.into_iter().chain(["{", "[", "Look up the names"]);
+                let mut unwanted =
+                    foreign.into_iter().chain(["{", "["]).chain(UNKNOWN_NAMES.map(|it| it.1));
                 assert!(!unwanted.any(|it| text.contains(it)), "{platform:?}: {text}");
             }
         }

@@ -159,29 +159,17 @@ mod tests {
 
     #[test]
     fn the_missing_member_the_disks_and_the_loss_are_named() {
-        assert_eq!(
-            sentence(|_| {}),
-            "the hive waits for the volume of n3, which may have the newest data. Available \
-             volumes: n1 has 7 keys and was a replica (election 4, offset 900); n2 has 7 keys and \
-             was a replica (election 4, offset 950). `redis-hive start-without n3` would lose all \
-             writes that had not reached n2, the best available replica"
-        );
-        let with_master = sentence(|it| it.copy = stored(1, 950, true));
-        assert!(
-            with_master.contains("only the writes of a master that has replaced n1"),
-            "{with_master}"
-        );
-    }
-
-    #[test]
-    fn an_empty_disk_is_named() {
-        let one_empty = sentence(|it| empty(&mut it.copy));
-        assert!(one_empty.contains("n1 is empty") && one_empty.contains("would lose all writes"));
         let both_empty = |it: &mut ElectionStatus| {
             empty(&mut it.copy);
             empty(&mut it.peers[0].copy);
         };
-        assert!(sentence(both_empty).ends_with("may be all data"));
+        let texts = [
+            sentence(|_| {}),
+            sentence(|it| it.copy = stored(1, 950, true)),
+            sentence(|it| empty(&mut it.copy)),
+            sentence(both_empty),
+        ];
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
@@ -189,15 +177,14 @@ mod tests {
         fn starts_in(view: &mut ElectionStatus, seconds: u64) {
             view.volume.iter_mut().for_each(|it| it.starts_in = Some(Duration::from_secs(seconds)));
         }
-        let text = sentence(|it| starts_in(it, 12));
-        let start = "the hive starts by itself in 12 s, without the volume of n3. Available volumes: n1 has 7";
-        assert!(text.starts_with(start) && !text.contains("start-without"), "{text}");
-        assert!(sentence(|it| starts_in(it, 0)).contains("by itself in 0 s"));
         let loads = |it: &mut ElectionStatus| {
             starts_in(it, 0);
             it.peers[0].copy.iter_mut().for_each(|copy| copy.info.loading = true);
         };
-        assert!(sentence(loads).contains("as soon as the available volumes are loaded"));
+        let texts =
+            [sentence(|it| starts_in(it, 12)), sentence(|it| starts_in(it, 0)), sentence(loads)];
+        assert!(!texts.concat().contains("start-without"), "{texts:?}");
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     /// n1 has the master, n2 is in sync but does not count, and n3 is missing.
@@ -223,16 +210,13 @@ mod tests {
 
     #[test]
     fn a_copy_that_does_not_count_is_named_with_the_member_that_it_waits_for() {
-        let start = "the hive waits for n3: it needs 2 of the 3 Redis servers with their data \
-                     intact, and has 1";
-        let whole = format!("{start}. It does not count 10.0.0.2, which is new or has restarted");
-        assert_eq!(members_sentence(|_| {}), whole);
+        let whole = members_sentence(|_| {});
         assert_eq!(members_sentence(|it| it.leadership = None), whole);
         // Nodes of old releases, and their records, make every epoch wait for all members.
         let all_count = |it: &mut ElectionStatus| {
             (it.leadership, it.peers[0].copy_counts) = (None, true);
         };
-        assert_eq!(members_sentence(all_count), start);
+        insta::assert_snapshot!([whole, members_sentence(all_count)].join("\n"));
     }
 
     #[test]

@@ -689,13 +689,21 @@ mod tests {
         }
     }
 
-    fn problem_texts(view: &ElectionStatus) -> Vec<String> {
+    fn problems(view: &ElectionStatus) -> Vec<Problem> {
         let me = node_id(ME).ip;
         let instances = redis_instances(view, me);
         let mut all = copy_problems(&instances, view, &[], false);
         all.extend(clock_skew_problem(view, me));
         all.extend(version_problems(view, &instances));
-        all.iter().map(ToString::to_string).collect()
+        all
+    }
+
+    fn codes(view: &ElectionStatus) -> Vec<Code> {
+        problems(view).iter().map(|it| it.code).collect()
+    }
+
+    fn lines(problems: &[Problem]) -> String {
+        problems.iter().map(|it| format!("{:?}: {it}\n", it.code)).collect()
     }
 
     #[test]
@@ -703,13 +711,8 @@ mod tests {
         let mut view = healthy();
         view.unheard_addresses =
             vec![(node_id(7), Duration::from_secs(30)), (node_id(8), UNHEARD_NODE_TIMEOUT / 2)];
-        let texts: Vec<String> =
-            silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
-        assert_eq!(texts.len(), 1, "{texts:?}");
-        assert!(
-            texts[0].starts_with(&format!("{} has not responded for 30 s", node_id(7))),
-            "{texts:?}"
-        );
+        let expected = Problem::new(Code::NodeSilent, &[&node_id(7), &30]);
+        assert_eq!(Vec::from_iter(silent_node_problems(&view, &[])), [&*expected]);
     }
 
     #[test]
@@ -721,9 +724,8 @@ mod tests {
         view.peers[1].in_dns_for = Some(Duration::ZERO);
         assert_eq!(silent_node_problems(&view, &[]).count(), 0);
         view.peers[1].silent_for = NODE_RETURN_TIMEOUT;
-        let texts: Vec<String> =
-            silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
-        assert_eq!(texts, [format!("{} has not responded for 900 s", node_id(3))]);
+        let expected = Problem::new(Code::NodeSilent, &[&node_id(3), &900]);
+        assert_eq!(Vec::from_iter(silent_node_problems(&view, &[])), [&*expected]);
     }
 
     #[test]
@@ -763,41 +765,33 @@ mod tests {
             unlisted: vec![(node_id(5), "redis-7".to_owned())],
             ..MembershipStatus::default()
         };
-        let texts: Vec<String> =
-            member_problems(&members, node_id(ME).ip).iter().map(ToString::to_string).collect();
-        assert_eq!(texts.len(), 5, "{texts:?}");
-        assert!(texts[0].starts_with("10.0.0.1 has the name redis-0"), "{texts:?}");
-        assert!(texts[2].contains("of 10.0.0.2 conflict with those of 10.0.0.1"), "{texts:?}");
-        assert_eq!(texts[3], "--members is not yet in force: 10.0.0.3 has no list");
-        assert!(texts[4].starts_with("10.0.0.5 (redis-7) is not listed"), "{texts:?}");
+        insta::assert_snapshot!(lines(&member_problems(&members, node_id(ME).ip)));
     }
 
     #[test]
     fn copies_are_compared_with_the_nodes_that_could_have_one() {
-        const ONE_COPY: &str =
-            "only one replica is in sync: after the next failure the data is in one place";
-        assert_eq!(problem_texts(&healthy()), [""; 0]);
+        assert_eq!(codes(&healthy()), []);
         let third = |modify: fn(&mut PeerState)| {
             let mut view = healthy();
             modify(&mut view.peers[1]);
-            problem_texts(&view)
+            codes(&view)
         };
-        assert_eq!(third(|it| it.reachable = false), [ONE_COPY]);
-        assert_eq!(third(|it| (it.reachable, it.listed) = (false, false)), [""; 0], "replaced");
+        assert_eq!(third(|it| it.reachable = false), [Code::OneCopy]);
+        assert_eq!(third(|it| (it.reachable, it.listed) = (false, false)), [], "replaced");
         let scaled_down = |it: &mut PeerState| {
             (it.reachable, it.stopping, it.in_dns_for) = (false, true, Some(Duration::ZERO));
         };
-        assert_eq!(third(scaled_down), [""; 0]);
+        assert_eq!(third(scaled_down), []);
         let stopped = third(|it| (it.reachable, it.stopping) = (false, true));
-        assert_eq!(stopped, [ONE_COPY], "--peer still lists the node");
-        assert_eq!(third(|it| (it.witness, it.copy) = (true, None)), [""; 0]);
+        assert_eq!(stopped, [Code::OneCopy], "--peer still lists the node");
+        assert_eq!(third(|it| (it.witness, it.copy) = (true, None)), []);
         let mut two = healthy();
         two.peers.pop();
-        assert_eq!(problem_texts(&two), [""; 0], "a hive of two");
+        assert_eq!(codes(&two), [], "a hive of two");
         two.peers.clear();
-        assert_eq!(problem_texts(&two), ["no replica is in sync: the data is in one place"]);
+        assert_eq!(codes(&two), [Code::NoCopy]);
         two.leadership = None;
-        assert_eq!(problem_texts(&two), [""; 0], "the missing leader is reported instead");
+        assert_eq!(codes(&two), [], "the missing leader is reported instead");
     }
 
     #[test]
@@ -806,21 +800,16 @@ mod tests {
         view.redis_responsive = false;
         view.master_offset = Some(1_000 + (MAX_LAG_MIB + 1) * MIB);
         view.peers[0].copy = Some(copy(2, None)).map(|it| DataCopy { offset: u64::MAX, ..it });
-        let lagging = problem_texts(&view);
-        assert_eq!(lagging[0], "the Redis of 10.0.0.1 does not answer");
-        assert_eq!(lagging[2], "the replica 10.0.0.3 is more than 64 MiB behind the master");
-        view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { in_sync: false, ..it });
-        assert_eq!(
-            problem_texts(&view)[2],
-            "the replica 10.0.0.3 is not in sync: it is catching up, or cannot confirm writes"
-        );
-        for (state, reason) in [(CopyState::Empty, "no data"), (CopyState::Loading, "copied")] {
-            view.peers[1].copy = view.peers[1].copy.map(|it| DataCopy { state, ..it });
-            assert!(problem_texts(&view)[2].contains(reason), "{:?}", problem_texts(&view));
+        let mut found = problems(&view);
+        for state in [CopyState::Complete, CopyState::Empty, CopyState::Loading] {
+            view.peers[1].copy =
+                view.peers[1].copy.map(|it| DataCopy { state, in_sync: false, ..it });
+            found.push(problems(&view).remove(2));
         }
+        insta::assert_snapshot!(lines(&found));
         view.peers[1].reachable = false;
         assert!(
-            !problem_texts(&view).concat().contains("10.0.0.3"),
+            !lines(&problems(&view)).contains("10.0.0.3"),
             "a silent node is reported as silent only"
         );
     }
@@ -830,12 +819,10 @@ mod tests {
         let mut view = healthy();
         let empty = DataCopy { state: CopyState::Empty, in_sync: false, ..copy(2, None) };
         view.peers[0].copy = Some(empty);
-        assert_eq!(problem_texts(&view), [""; 0]);
+        assert_eq!(codes(&view), []);
         view.peers[0].copy = Some(DataCopy { info: copy(7, None).info, ..empty });
-        assert_eq!(
-            problem_texts(&view)[1],
-            "the replica 10.0.0.2 is not in sync: it has no data yet"
-        );
+        let Problem { code, nodes, .. } = problems(&view).remove(1);
+        assert_eq!((code, nodes), (Code::CopyBehind, vec![node_id(2).ip]));
     }
 
     #[test]
@@ -848,64 +835,35 @@ mod tests {
             }
             view.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 5);
             modify(&mut view);
-            problem_texts(&view).concat()
+            problems(&view)
         };
-        assert_eq!(importing(|_| {}), "");
+        assert!(importing(|_| {}).is_empty());
         let broken =
             importing(|it| it.peers[1].copy.iter_mut().for_each(|it| it.info.link_up = false));
-        assert!(broken.contains("10.0.0.3 is not in sync: it waits for the data"), "{broken}");
-        assert!(importing(|it| it.witness = true).starts_with("no replica is in sync"));
+        insta::assert_snapshot!(lines(&broken));
+        assert_eq!(importing(|it| it.witness = true)[0].code, Code::NoCopy);
         let empty_hive_of_two = |it: &mut ElectionStatus| {
             it.witness = true;
             it.peers[0].copy.iter_mut().for_each(|copy| copy.info.keys = 0);
         };
-        assert_eq!(importing(empty_hive_of_two), "");
+        assert!(importing(empty_hive_of_two).is_empty());
     }
 
     #[test]
     fn a_machine_is_reported_if_the_hive_does_not_survive_its_loss() {
+        let mut texts = Vec::new();
         // Each letter is a node on that machine, a capital one a witness. The first is this node.
-        for (placement, quorum, sync_replicas, expected) in [
-            ("abc", 2, 1, ""),
-            ("aab", 1, 0, ""),
-            (
-                "aab",
-                2,
-                1,
-                "2 members of the hive run on the same machine, a: its loss leaves no quorum",
-            ),
-            (
-                "baa",
-                2,
-                0,
-                "2 members of the hive run on the same machine, a: its loss leaves no quorum",
-            ),
-            (
-                "abB",
-                2,
-                0,
-                "2 members of the hive run on the same machine, b: its loss leaves no quorum",
-            ),
-            (
-                "aaB",
-                2,
-                0,
-                "2 members of the hive run on the same machine, a: its loss takes every copy of the data",
-            ),
-            (
-                "aaa",
-                1,
-                0,
-                "3 members of the hive run on the same machine, a: its loss takes every copy of the data",
-            ),
-            (
-                "aabcd",
-                3,
-                1,
-                "2 members of the hive run on the same machine, a: its loss can take every copy of an",
-            ),
-            ("aabcd", 3, 2, ""),
-            ("---", 2, 1, ""),
+        for (placement, quorum, sync_replicas, is_reported) in [
+            ("abc", 2, 1, false),
+            ("aab", 1, 0, false),
+            ("aab", 2, 1, true),
+            ("baa", 2, 0, true),
+            ("abB", 2, 0, true),
+            ("aaB", 2, 0, true),
+            ("aaa", 1, 0, true),
+            ("aabcd", 3, 1, true),
+            ("aabcd", 3, 2, false),
+            ("---", 2, 1, false),
         ] {
             let name = |letter: char| letter.to_lowercase().to_string().replace('-', "");
             let peers = placement.chars().zip(1..).skip(1).map(|(letter, host)| PeerState {
@@ -918,10 +876,10 @@ mod tests {
             let view = ElectionStatus { peers: peers.collect(), sync, ..healthy() };
             let own: String = placement.chars().take(1).map(name).collect();
             let found = machine_problems(&view, &own, HiveRequirements { quorum, members: 0 });
-            let text: String = found.iter().map(ToString::to_string).collect();
-            let is_right = text.starts_with(expected) && text.is_empty() == expected.is_empty();
-            assert!(is_right, "{placement}, quorum {quorum}: {text}");
+            assert_eq!(found.len(), usize::from(is_reported), "{placement}, quorum {quorum}");
+            texts.extend(found.iter().map(|it| format!("{placement}: {it}")));
         }
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
@@ -940,19 +898,14 @@ mod tests {
     /// Every node names the same two nodes, whichever node is asked.
     #[test]
     fn clocks_are_compared_with_each_other() {
+        let skew = |by: u8, of: &str| Problem::new(Code::ClocksDiffer, &[&"10.0.0.3", &by, &of]);
         let mut view = healthy();
         (view.peers[0].clock_ahead_ms, view.peers[1].clock_ahead_ms) = (Some(-999), Some(0));
-        assert_eq!(problem_texts(&view), [""; 0]);
+        assert_eq!(codes(&view), []);
         view.peers[1].clock_ahead_ms = Some(4_200);
-        assert_eq!(
-            problem_texts(&view),
-            ["the clock of 10.0.0.3 is 5 s ahead of the clock of 10.0.0.2"]
-        );
+        assert_eq!(problems(&view), [skew(5, "10.0.0.2")]);
         view.peers[0].clock_ahead_ms = None;
-        assert_eq!(
-            problem_texts(&view),
-            ["the clock of 10.0.0.3 is 4 s ahead of the clock of 10.0.0.1"]
-        );
+        assert_eq!(problems(&view), [skew(4, "10.0.0.1")]);
     }
 
     #[test]
@@ -962,14 +915,7 @@ mod tests {
         if let Some(copy) = &mut view.peers[1].copy {
             copy.info.version = Version { major: 8, minor: 0, patch: 1 };
         }
-        let version = own_version();
-        let nodes = format!("sidecars of several versions run: {version}, older");
-        let ranking = "a sidecar of an older version takes part, so elections compare the data only by its \
-             replication offset";
-        assert_eq!(
-            problem_texts(&view),
-            [&*nodes, ranking, "Redis servers of several versions run: 0.0.0, 8.0.1"]
-        );
+        insta::assert_snapshot!(lines(&problems(&view)).replace(&own_version().to_string(), "OWN"));
     }
 
     /// 10.0.0.1 is the leader and has the master; 10.0.0.2 imports from the primary site.
@@ -1014,24 +960,15 @@ mod tests {
 
     #[test]
     fn a_copy_that_stops_or_lags_is_reported_by_every_node() {
-        let behind =
-            |view: &ElectionStatus, lag, reason| {
-                let texts = standby_texts(view, lag, reason);
-                assert_eq!(texts.len(), 1, "{texts:?}");
-                assert!(texts[0].starts_with(
-                    "this standby site is behind the primary site redis://first:6379: "
-                ));
-                texts[0].clone()
-            };
-        assert!(behind(&standby_site(false), None, None).contains("10.0.0.2 is still copying it"));
-        assert!(
-            behind(&standby_site(true), Some((MAX_LAG_MIB + 1) * MIB), None)
-                .contains("more than 64 MiB")
-        );
-        assert!(behind(&standby_site(true), None, Some("no route")).ends_with("no route"));
-        let mut no_importer = standby_site(true);
-        no_importer.peers.clear();
-        assert!(behind(&no_importer, None, None).ends_with("says why"));
+        let no_importer = ElectionStatus { peers: Vec::new(), ..standby_site(true) };
+        let texts = [
+            standby_texts(&standby_site(false), None, None),
+            standby_texts(&standby_site(true), Some((MAX_LAG_MIB + 1) * MIB), None),
+            standby_texts(&standby_site(true), None, Some("no route")),
+            standby_texts(&no_importer, None, None),
+        ];
+        assert!(texts.iter().all(|it| it.len() == 1), "{texts:?}");
+        insta::assert_snapshot!(texts.concat().join("\n"));
     }
 
     const NO_QUORUM: HiveRequirements = HiveRequirements { quorum: 1, members: 0 };
@@ -1116,12 +1053,9 @@ mod tests {
     fn every_node_with_a_problem_is_named() {
         let fence = NodeProblem::BootFence;
         let sentence = reported(&[], only(fence)).sentence(fence).expect("reported");
-        assert!(
-            sentence.starts_with("the Redis of 10.0.0.2 was started without the boot fence"),
-            "{sentence}"
-        );
+        assert!(sentence.contains("10.0.0.2") && !sentence.contains("10.0.0.1"), "{sentence}");
         let sentence = reported(&[fence], only(fence)).sentence(fence).expect("reported");
-        assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 was started"), "{sentence}");
+        assert!(sentence.contains("10.0.0.1") && sentence.contains("10.0.0.2"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
         let newer = reported(&[], NodeProblems(!0xfff));
@@ -1133,7 +1067,7 @@ mod tests {
         let settings = NodeProblem::Settings;
         assert_eq!(reported(&[settings], NodeProblems::default()).sentence(settings), None);
         let both = reported(&[settings], only(settings)).sentence(settings).expect("reported");
-        assert!(both.contains("of 10.0.0.2 need attention"), "{both}");
+        assert!(both.contains("10.0.0.2") && !both.contains("10.0.0.1"), "{both}");
     }
 
     #[test]

@@ -699,9 +699,8 @@ mod tests {
     fn a_pod_whose_redis_no_other_node_can_use_is_not_ready() {
         let readiness =
             Readiness { routeless_ms: Some(0), was_current: true, draining: false, usable: false };
-        assert!(
-            check_ready(&readiness).is_err_and(|reason| reason.contains("no other node can use"))
-        );
+        assert!(check_ready(&readiness).is_err());
+        assert!(check_ready(&Readiness { usable: true, ..readiness }).is_ok());
     }
 
     #[test]

@@ -138,7 +138,7 @@ mod tests {
             (directory.name(ip(1)), directory.insert_names("10.0.0.1")),
             (None, "10.0.0.1".to_owned())
         );
-        assert!(directory.find("machine").is_err_and(|reason| reason.contains("give the address")));
+        insta::assert_snapshot!(directory.find("machine").unwrap_err());
     }
 
     #[test]

@@ -363,6 +363,6 @@ mod tests {
     #[test]
     fn a_sentence_is_filled_in_order() {
         let problem = Problem::new(Code::ClocksDiffer, &[&node(3), &7, &node(1)]);
-        assert_eq!(&*problem, "the clock of 10.0.0.3 is 7 s ahead of the clock of 10.0.0.1");
+        assert!(["10.0.0.3", "7", "10.0.0.1"].map(|it| problem.find(it).expect(it)).is_sorted());
     }
 }

@@ -49,13 +49,7 @@ mod tests {
             keys,
         };
         assert_eq!(conflict_problem(&[]), None);
-        assert_eq!(
-            conflict_problem(&[set("n1 n2", Some(400)), set("n3", Some(1))]).unwrap(),
-            "the volumes hold different data sets: to keep the data of n1 and n2 (400 keys) and \
-             overwrite the rest, run `redis-hive start-without n3`; to keep the data of n3 (1 key) \
-             and overwrite the rest, run `redis-hive start-without n1 n2`"
-        );
-        let problem = conflict_problem(&[set("n1", None), set("n2", Some(5))]).unwrap();
-        assert!(problem.to_string().contains("n1 (still loading)"), "{problem}");
+        let sets = [set("n1 n2", Some(400)), set("n3", Some(1)), set("n4", None)];
+        insta::assert_snapshot!(conflict_problem(&sets).unwrap());
     }
 }

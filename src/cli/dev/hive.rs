@@ -342,23 +342,10 @@ mod tests {
     /// The last status of a sidecar that is dead or frozen must not be shown as current.
     #[test]
     fn an_unresponsive_node_does_not_show_its_old_status() {
-        let mut gone = node_state(Some(follower_status()));
-        gone.sidecar_running = false;
-        assert!(
-            summary_line(&gone).contains("hive down, epoch -, redis up"),
-            "{}",
-            summary_line(&gone)
-        );
-        let mut frozen = node_state(Some(follower_status()));
-        frozen.frozen = true;
-        assert!(
-            summary_line(&frozen).contains("hive frozen, epoch -"),
-            "{}",
-            summary_line(&frozen)
-        );
-        assert!(summary_line(&node_state(None)).contains("no answer"));
-        let mut dead = node_state(Some(follower_status()));
-        dead.redis_running = false;
-        assert!(summary_line(&dead).contains("redis down"));
+        let [mut gone, mut frozen, mut dead] =
+            [(); 3].map(|()| node_state(Some(follower_status())));
+        (gone.sidecar_running, frozen.frozen, dead.redis_running) = (false, true, false);
+        let texts = [gone, frozen, node_state(None), dead].map(|it| summary_line(&it));
+        insta::assert_snapshot!(texts.join("\n"));
     }
 }

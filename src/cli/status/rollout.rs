@@ -114,7 +114,6 @@ mod tests {
             older_node_obstacle(&status).unwrap_or_default()
         };
         assert_eq!([obstacle(None, false), obstacle(Some(3), true)], ["", ""]);
-        assert_eq!(obstacle(Some(2), true), "10.0.0.2 reaches only 2 of the 3 members");
-        assert_eq!(obstacle(Some(3), false), "the Redis of 10.0.0.2 is not in sync");
+        insta::assert_snapshot!([obstacle(Some(2), true), obstacle(Some(3), false)].join("\n"));
     }
 }

@@ -699,28 +699,7 @@ mod tests {
 
     #[test]
     fn a_healthy_hive_is_shown_with_all_details() {
-        assert_eq!(
-            render_page(&example_status()),
-            "Writes work.\n\
-             redis-peers.shop.svc.cluster.local: healthy\n\
-             master 10.0.0.1:6379, epoch 7\n\
-             \n\
-            \x20 NODE      ROLE       EPOCH  REDIS    COPY            LAG\n\
-             * 10.0.0.1  leader         7  master   in sync           -\n\
-            \x20 10.0.0.2  follower       7  replica  in sync       100 B\n\
-            \x20 10.0.0.3  follower       7  replica  in sync     1.0 KiB\n\
-             \n\
-             details of 10.0.0.2; for another node use --http\n\
-             since   2026-11-18T11:06:40.000Z: follows\n\
-             mode    available: a failover can lose the last writes\n\
-             disk    off: the data is only in memory\n\
-             backups the last one is 5 h old\n\
-             redis   8.0.2, offset 123456, 12 MiB of 128 MiB in use\n\
-             proxy   forwards, 12 clients, 0 held, 0 moved, 3 read from the local copy\n\
-             dns     complete, 3 addresses, 300 ms ago\n\
-             \n\
-             2026-11-18T11:06:40.000Z epoch 7 follows, 41 ms: 10.0.0.1 leads\n"
-        );
+        insta::assert_snapshot!(render_page(&example_status()));
         assert!(group_problems(&example_status()).is_empty());
     }
 
@@ -731,7 +710,7 @@ mod tests {
         assert_eq!(group_problems(&status).len(), 1);
         status.standby = Some(StandbyStatus::default());
         assert_eq!(group_problems(&status).len(), 0);
-        assert_eq!(writes_line(&status), "Writes are refused: this hive is a standby site.");
+        insta::assert_snapshot!(writes_line(&status));
     }
 
     /// The same hive with the names of pods and machines, as in Kubernetes.
@@ -753,21 +732,8 @@ mod tests {
     fn a_healthy_hive_is_summarized() {
         let brief =
             |status: &Status, width| render_status(status, DetailLevel::Brief, width, false);
-        assert_eq!(
-            brief(&example_status(), DEFAULT_WIDTH),
-            "Writes work.\n\
-             redis-peers.shop.svc.cluster.local: healthy\n\
-             master    10.0.0.1:6379, since 2026-11-18 11:06 UTC\n\
-             replicas  2 of 2 in sync, at most 1.0 KiB behind\n\
-             mode      available: a failover can lose the last writes\n\
-             disk      off: the data is only in memory\n\
-             backups   the last one is 5 h old\n\
-             clients   15 at 10.0.0.2; all nodes: redis-hive clients\n"
-        );
-        let wide = brief(&status_with_names(), 120);
-        let master =
-            "master    redis-hive-7d9f8b6c5d-x0x4q (10.0.0.1:6379) on worker-0, since 2026-";
-        assert!(wide.contains(master), "{wide}");
+        let texts = [brief(&example_status(), DEFAULT_WIDTH), brief(&status_with_names(), 120)];
+        insta::assert_snapshot!(texts.join("\n"));
         for width in [20, 40, 80] {
             let page = brief(&status_with_names(), width);
             assert_eq!(page.lines().count(), 8, "{page}");
@@ -777,41 +743,27 @@ mod tests {
 
     #[test]
     fn the_summary_names_the_mode_the_backups_and_an_import() {
-        let mut status = example_status();
-        let mut assert_shows = |modify: fn(&mut Status), expected: &str| {
-            modify(&mut status);
-            let page = render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, false);
-            assert!(page.contains(expected), "{page}");
-        };
-        assert_shows(|it| it.backup = Some(Default::default()), "\nbackups   none yet\n");
-        assert_shows(|it| it.backup = None, "\nbackups   off in the sidecars");
-        assert_shows(|it| it.peers[0].backups.push("kept".into()), "an overdue one at 10.0.0.1\n");
-        assert_shows(|it| it.peers[1].backups.push("fresh".into()), "a recent one at 10.0.0.3\n");
-        assert_shows(|it| it.disk = Some(Default::default()), "0 B, appendfsync everysec; ");
-        assert_shows(|it| it.quorum = 2, "\nmode      available, quorum of 2: ");
-        assert_shows(
+        let changes: [fn(&mut Status); 9] = [
+            |it| it.backup = Some(Default::default()),
+            |it| it.backup = None,
+            |it| it.peers[0].backups.push("kept".into()),
+            |it| it.peers[1].backups.push("fresh".into()),
+            |it| it.disk = Some(Default::default()),
+            |it| it.quorum = 2,
             |it| {
                 it.sync =
                     Some(SyncReplicasStatus { needed: 1, in_force: true, ..Default::default() })
             },
-            "\nmode      durable: every write waits for 1 replica\n",
-        );
-        assert_shows(
             |it| it.disk.iter_mut().for_each(|disk| disk.fsync_always = true),
-            "\nmode      persistent: every write waits for 1 replica and the disks\n",
-        );
-        assert_shows(|it| it.redis.imports = true, "\nimport    10.0.0.2 receives new data; ");
+            |it| it.redis.imports = true,
+        ];
+        insta::assert_snapshot!(new_lines(DetailLevel::Brief, &changes));
     }
 
     #[test]
     fn a_wide_terminal_shows_addresses_and_machines() {
         let page = |width| render_status(&status_with_names(), DetailLevel::Nodes, width, false);
-        let row = page(120);
-        let row = row.lines().nth(5).unwrap_or_default();
-        let expected = "* redis-hive-7d9f8b6c5d-x0x4q  10.0.0.1  worker-0  leader         7  master   in sync           -";
-        assert_eq!(row, expected);
-        let narrow = page(DEFAULT_WIDTH);
-        assert!(narrow.contains("\n* redis-hive-7d9f8b6c5d-x0x4q  leader "), "{narrow}");
+        insta::assert_snapshot!([120, DEFAULT_WIDTH].map(page).join("\n"));
         assert!(page(50).lines().all(|line| line.chars().count() <= 60), "{}", page(50));
     }
 
@@ -819,9 +771,9 @@ mod tests {
     fn every_node_shows_the_same_table() {
         let (second_page, third_page) =
             (render_page(&example_status()), render_page(&status_from_third_node()));
-        let shared = |page: &str| page.split("details of 10.0.0.").next().map(str::to_owned);
-        assert_eq!(shared(&second_page), shared(&third_page));
-        assert!(third_page.contains("\ndetails of 10.0.0.3;"), "{third_page}");
+        let (second, third) = (second_page.split("\n\n"), third_page.split("\n\n"));
+        assert!(second.take(2).eq(third.clone().take(2)), "{second_page}{third_page}");
+        assert!(third.skip(2).any(|details| details.contains("10.0.0.3")), "{third_page}");
     }
 
     /// The status of a node that reports these problems.
@@ -839,20 +791,10 @@ mod tests {
         let clocks = Problem::new(Code::ClocksDiffer, &[&"a", &7, &"b"]);
         let status = status_with_problems(vec![Problem::new(Code::NoLeader, &[]), clocks, paused]);
         let page = render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, false);
-        let parts = [
-            "Writes are down at 10.0.0.2.\n! failovers are paused until ",
-            "\n  so: this sidecar knows no leader",
-            "\n  What this means\n    Someone has paused",
-            "\n  What to do\n    1. End the pause",
-            "\n         kubectl exec POD -c hive -- redis-hive resume\n    2. You are done",
-            "\n    Manual: docs/operate/maintenance.md#pause-failovers\n",
-            "\n! the clock of a is 7 s ahead of the clock of b [clocks-differ]\n\n",
-            ": 2 problems\n",
-        ];
-        assert!(parts.map(|part| page.find(part).expect(&page)).is_sorted(), "{page}");
+        insta::assert_snapshot!(page);
         assert!(!page.contains("NTP") && render_page(&status).contains("NTP"), "only with --all");
         let narrow = render_status(&status, DetailLevel::Brief, 30, true);
-        assert!(narrow.contains("\x1b[31m! failovers"), "{narrow}");
+        assert!(narrow.contains("\x1b[31m! "), "{narrow}");
         assert!(narrow.contains("kubectl exec POD -c hive -- redis-hive resume"), "{narrow}");
     }
 
@@ -895,8 +837,10 @@ mod tests {
             (0..40).map(|index| Problem::new(Code::MissingFlag, &[&index])).collect(),
         );
         let page = render_page(&status);
-        assert!(page.contains("! and 32 more: --json has all\n"), "{page}");
-        assert!(page.contains(": 40 problems\n"), "{page}");
+        assert!(
+            page.contains(" 32 ") && page.contains("--json") && page.contains(" 40 "),
+            "{page}"
+        );
     }
 
     /// An older node reports problems only as sentences, and omits those that other fields show.
@@ -905,19 +849,7 @@ mod tests {
         let mut status = example_status();
         status.problems = vec!["the sky falls".to_owned()];
         (status.master, status.route) = (None, RouteKind::Hold);
-        let page = render_page(&status);
-        assert!(
-            page.starts_with("Writes are down at 10.0.0.2.\n! this sidecar knows no leader"),
-            "{page}"
-        );
-        assert!(page.contains("\n  so: clients of 10.0.0.2 wait for a master\n"), "{page}");
-        assert!(
-            page.contains(
-                "\n! the sky falls\n\n  What to do\n    see docs/operate/troubleshooting.md"
-            ),
-            "{page}"
-        );
-        assert!(page.contains(": 2 problems\nmaster none, epoch 7\n"), "{page}");
+        insta::assert_snapshot!(render_page(&status));
     }
 
     /// The longest addresses and the highest epoch there can be.
@@ -970,9 +902,7 @@ mod tests {
         let [leader, third] = &mut status.peers[..] else { unreachable!("two peers") };
         (leader.role, leader.epoch, leader.redis) = (None, None, None);
         third.reachable = false;
-        let rows = render_node_table(&status);
-        assert!(rows.contains("\n* 10.0.0.1  unknown        -  -        -"), "{rows}");
-        assert!(rows.contains("\n  10.0.0.3  silent         7  -        -"), "{rows}");
+        insta::assert_snapshot!(render_node_table(&status));
     }
 
     #[test]
@@ -984,29 +914,20 @@ mod tests {
             let row = rows.lines().nth(3).unwrap_or_default();
             row.split_whitespace().skip(3).collect::<Vec<_>>().join(" ")
         };
-        let behind = |redis: &mut RedisStatus| redis.current = false;
-        assert_eq!(cells_for(behind), "replica behind 1.0 KiB");
-        assert_eq!(
-            cells_for(|it| (it.current, it.link_up) = (false, false)),
-            "replica no link 1.0 KiB"
-        );
-        assert_eq!(
-            cells_for(|it| (it.current, it.stored) = (false, true)),
-            "replica stored 1.0 KiB"
-        );
-        assert_eq!(cells_for(|it| it.up = false), "down - -");
-        assert_eq!(cells_for(|it| it.lag_bytes = None), "replica in sync unknown");
-        for (state, keys, label) in [
-            (ReportedCopyState::Syncing, 0, "syncing"),
-            (ReportedCopyState::Empty, 0, "empty"),
-            (ReportedCopyState::Empty, 300, "unranked"),
-        ] {
-            let mut status = example_status();
-            let redis = status.peers[1].redis.as_mut().expect("its Redis");
-            (redis.current, redis.complete, redis.state) = (false, false, Some(state));
-            redis.keys = keys;
-            assert!(render_node_table(&status).contains(&format!("replica  {label}")));
+        fn incomplete(it: &mut RedisStatus, state: ReportedCopyState, keys: u64) {
+            (it.current, it.complete, it.state, it.keys) = (false, false, Some(state), keys);
         }
+        let texts = [
+            cells_for(|it| it.current = false),
+            cells_for(|it| (it.current, it.link_up) = (false, false)),
+            cells_for(|it| (it.current, it.stored) = (false, true)),
+            cells_for(|it| it.up = false),
+            cells_for(|it| it.lag_bytes = None),
+            cells_for(|it| incomplete(it, ReportedCopyState::Syncing, 0)),
+            cells_for(|it| incomplete(it, ReportedCopyState::Empty, 0)),
+            cells_for(|it| incomplete(it, ReportedCopyState::Empty, 300)),
+        ];
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
@@ -1014,58 +935,31 @@ mod tests {
         let mut status = example_status();
         assert!(!render_node_table(&status).contains("redis-hive 0.1.0"));
         status.peers[1].version = None;
-        let rows = render_node_table(&status);
-        assert!(rows.contains("\n    redis-hive 0.1.0, Redis 8.0.2\n"), "{rows}");
-        assert!(rows.ends_with("\n    redis-hive unknown, Redis 8.0.2"), "{rows}");
+        insta::assert_snapshot!(render_node_table(&status));
     }
 
     #[test]
     fn quorum_and_change_are_shown() {
-        let mut status = example_status();
-        (status.quorum, status.lease_ms) = (2, Some(412));
-        status.change = "handing over to 10.0.0.1 ".repeat(5);
-        let text = render_page(&status);
-        assert!(text.contains("\nquorum  2, lease 412 ms left\n"), "{text}");
-        assert!(text.contains("\nchange  handing over to 10.0.0.1"), "{text}");
-        status.lease_ms = None;
-        status.problems.push(format!("received SIGTERM and is still running: {}", status.change));
-        let text = render_page(&status);
-        assert!(text.contains("\nquorum  2, lease none\n"), "{text}");
-        status.members = Some(MembersStatus {
-            name: "redis-0".to_owned(),
-            listed: ["redis-0", "redis-1", "redis-2"].map(str::to_owned).into(),
-            counted: 2,
-            in_force: true,
-        });
-        let text = render_page(&status);
-        assert!(text.contains("\nmembers 2 of 3 count: redis-0, redis-1, redis-2\n"), "{text}");
-        status.members = status.members.map(|members| MembersStatus { in_force: false, ..members });
-        assert!(
-            render_page(&status).contains("\nmembers not yet in force: redis-0"),
-            "{}",
-            render_page(&status)
-        );
-        let sync = SyncReplicasStatus {
-            replicas: 1,
-            needed: 1,
-            confirming: 2,
-            in_force: true,
-            ..SyncReplicasStatus::default()
-        };
-        status.sync = Some(sync.clone());
-        assert!(
-            render_page(&status).contains("\nsync    replicas that confirm writes: 2, needed: 1\n"),
-            "{}",
-            render_page(&status)
-        );
-        status.sync = Some(SyncReplicasStatus { in_force: false, ..sync });
-        assert!(
-            render_page(&status)
-                .contains("\nmode    durable, not yet in force: every write waits "),
-            "{}",
-            render_page(&status)
-        );
-        assert!(!text.contains("\nchange"), "a problem already reports the change: {text}");
+        let changes: [fn(&mut Status); 7] = [
+            |it| (it.quorum, it.lease_ms) = (2, Some(412)),
+            |it| it.lease_ms = None,
+            |it| it.change = "handing over to 10.0.0.1 ".repeat(5),
+            |it| {
+                let listed = ["redis-0", "redis-1", "redis-2"].map(str::to_owned).into();
+                let name = "redis-0".to_owned();
+                it.members = Some(MembersStatus { name, listed, counted: 2, in_force: true });
+            },
+            |it| it.members.iter_mut().for_each(|it| it.in_force = false),
+            |it| {
+                let sync = it.sync.insert(SyncReplicasStatus::default());
+                (sync.replicas, sync.needed, sync.confirming, sync.in_force) = (1, 1, 2, true);
+            },
+            |it| it.sync.iter_mut().for_each(|it| it.in_force = false),
+        ];
+        insta::assert_snapshot!(new_lines(DetailLevel::All, &changes));
+        let (change, problems) = ("CHANGE".into(), vec!["it stops: CHANGE".into()]);
+        let page = render_page(&Status { change, problems, ..example_status() });
+        assert_eq!(page.matches("CHANGE").count(), 1, "a problem already reports it: {page}");
     }
 
     #[test]
@@ -1076,7 +970,7 @@ mod tests {
         let mut witness = example_status();
         (witness.role, witness.redis) = (ReportedRole::Witness, Default::default());
         assert!(group_problems(&witness).is_empty());
-        assert!(render_node_table(&witness).contains("\n  10.0.0.2  witness        7  none     -"));
+        insta::assert_snapshot!(render_node_table(&witness));
     }
 
     /// Older nodes do not send versions, memory, or the Redis of their peers.
@@ -1090,7 +984,7 @@ mod tests {
         let redis = json["redis"].as_object_mut().expect("a Redis");
         redis.retain(|name, _| !["version", "memory"].contains(&name.as_str()));
         let status: Status = serde_json::from_value(json).expect("still a status");
-        assert!(render_page(&status).contains("\n* 10.0.0.1  leader         7  down "));
+        insta::assert_snapshot!(render_node_table(&status));
     }
 
     #[test]
@@ -1102,5 +996,18 @@ mod tests {
                 .collect();
         assert_eq!(styles[1], TextStyle::Bold);
         assert_eq!(styles[5], TextStyle::Good);
+    }
+
+    /// The lines that each of these changes adds to the page, one after the other.
+    fn new_lines(level: DetailLevel, changes: &[fn(&mut Status)]) -> String {
+        let (mut status, mut text) = (example_status(), String::new());
+        for (index, change) in changes.iter().enumerate() {
+            let before = render_status(&status, level, DEFAULT_WIDTH, false);
+            change(&mut status);
+            let after = render_status(&status, level, DEFAULT_WIDTH, false);
+            let added = after.lines().filter(|line| before.lines().all(|it| it != *line));
+            text.extend(added.map(|line| format!("{index}: {line}\n")));
+        }
+        text
     }
 }

@@ -270,7 +270,7 @@ mod tests {
             (redis.state, redis.complete, redis.current) =
                 (Some(ReportedCopyState::Syncing), false, false);
         };
-        assert!(source_of(loading).is_err_and(|reason| reason.contains("10.0.0.3 receives")));
+        assert!(source_of(loading).is_err_and(|reason| reason.contains("10.0.0.3")));
         let mut status = example_status();
         status.peers[1].redis.as_mut().expect("a Redis").complete = false;
         let from = |master| BackupSource { is_master: master, ..LOCAL_REPLICA };

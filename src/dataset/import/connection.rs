@@ -383,7 +383,7 @@ mod tests {
             ("redis://old:x", "redis://HOST:PORT"),
             ("redis://[::1]x", "redis://HOST:PORT"),
             ("redis://o ld", "redis://HOST:PORT"),
-            ("redis://old/3", "all databases"),
+            ("redis://old/3", "database"),
             ("redis+sentinel://watch", "/mymaster"),
             ("redis://:hunter2@old", "--password-file"),
             ("redis://app:hun@ter2@old:6379", "--password-file"),

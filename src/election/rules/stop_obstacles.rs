@@ -474,10 +474,8 @@ mod tests {
         facts.hear_member(3, |_| {});
         assert_eq!(obstacles(&facts), []);
         facts.hear_member(3, |it| it.failed_promotion = true);
-        assert_eq!(
-            obstacles(&facts),
-            [StopObstacle::NoSuccessor(format!("{} could not be promoted recently", node_id(2)))]
-        );
+        let objection = successor::Objection::Promotion(successor::PromotionObstacle::Reported);
+        assert_eq!(obstacles(&facts), [StopObstacle::NoSuccessor(objection.describe(node_id(2)))]);
     }
 
     #[test]

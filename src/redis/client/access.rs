@@ -545,10 +545,7 @@ mod tests {
         assert_eq!(access.accepted_generation(), None);
         assert_eq!(access.replication_password().1.expect("a password").expose_secret(), "old");
         let problems = access.problems(SystemTime::now());
-        assert!(
-            problems.len() == 1 && problems[0].contains("refuses the first password"),
-            "{problems:?}"
-        );
+        assert!(problems.len() == 1 && problems[0].code == Code::OldLoginUsed, "{problems:?}");
         accept_password(&access, ServerKind::Local, 0);
         assert_eq!(access.accepted_generation(), Some(1));
         assert_eq!(access.replication_password().1.expect("a password").expose_secret(), "new");
@@ -597,10 +594,8 @@ mod tests {
         assert_eq!(access.problems(SystemTime::now()), [""; 0]);
         reload(&access, broken());
         let problems = access.problems(SystemTime::now());
-        assert!(
-            problems.len() == 1 && problems[0].starts_with("--redis-key: it does not belong"),
-            "{problems:?}"
-        );
+        assert!(problems.len() == 1 && problems[0].contains("--redis-key"), "{problems:?}");
+        assert_eq!(problems[0].code, Code::FileUnusable);
         assert_eq!(passwords(&access), ["old"]);
         access.state.send_if_modified(|state| state.apply_reload(Ok(None)));
         assert_eq!(access.problems(SystemTime::now()), [""; 0]);
@@ -624,14 +619,14 @@ mod tests {
         let problems = access.problems(now);
         assert_eq!(
             problems,
-            ["A new connection to the Redis at a:1 would fail: its certificate has expired"]
+            [Problem::new(Code::LoginEnds, &[&"a:1", &"its certificate has expired"])]
         );
         assert!(
             access.needs_recheck(ServerKind::Watched, now)
                 && !access.needs_recheck(ServerKind::Local, now)
         );
         refuse(false);
-        assert!(access.problems(now)[0].contains("does not accept the new content"));
+        assert_eq!(access.problems(now)[0].code, Code::NewLoginRefused);
         accept(&access, ServerKind::Watched);
         assert_eq!(access.problems(now), [""; 0]);
         assert!(!access.needs_recheck(ServerKind::Watched, now));

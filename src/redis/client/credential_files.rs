@@ -359,33 +359,24 @@ mod tests {
     /// Also checks that a file and a variable with the same text give the same passwords.
     #[test]
     fn passwords_are_parsed_as_in_released_versions() {
-        for (text, expected, warning) in [
-            ("sesame", &["sesame"][..], ""),
-            ("sesame\n", &["sesame"], ""),
-            ("sesame\r\n", &["sesame"], ""),
-            ("new\n\nold\n", &["new", "old"], ""),
-            ("pass word\n", &["pass word"], ""),
-            ("#abc\n", &["#abc"], "line 1 of /etc/pw begins with `#`"),
-            (" abc \n", &[" abc "], "line 1 of /etc/pw begins or ends with a blank"),
-            ("a\n\"b\"", &["a", "\"b\""], "line 2 of /etc/pw has quotes"),
-            ("  \n", &["  "], "line 1 of /etc/pw holds nothing but blanks"),
-            ("abc\n  \n", &["abc"], "line 2 of /etc/pw holds nothing but blanks"),
-            ("abc\r", &["abc", "abc\r"], ""),
-            ("\u{feff}abc\r\n", &["abc", "\u{feff}abc"], "/etc/pw begins with a byte-order mark"),
+        let mut texts = Vec::new();
+        for (text, expected) in [
+            ("sesame", &["sesame"][..]),
+            ("sesame\n", &["sesame"]),
+            ("sesame\r\n", &["sesame"]),
+            ("new\n\nold\n", &["new", "old"]),
+            ("pass word\n", &["pass word"]),
+            ("#abc\n", &["#abc"]),
+            (" abc \n", &[" abc "]),
+            ("a\n\"b\"", &["a", "\"b\""]),
+            ("  \n", &["  "]),
+            ("abc\n  \n", &["abc"]),
+            ("abc\r", &["abc", "abc\r"]),
+            ("\u{feff}abc\r\n", &["abc", "\u{feff}abc"]),
         ] {
             let parsed = parse_file(text.as_bytes()).expect("passwords");
             assert_eq!(exposed(&parsed), expected, "{text:?}");
-            assert_eq!(
-                parsed.warnings.len(),
-                usize::from(!warning.is_empty()),
-                "{text:?}: {:?}",
-                parsed.warnings
-            );
-            assert!(
-                parsed.warnings.concat().starts_with(warning),
-                "{text:?}: {:?}",
-                parsed.warnings
-            );
+            texts.push(format!("{text:?}: {:?}", parsed.warnings));
             assert!(!parsed.warnings.concat().contains("abc"), "{:?}", parsed.warnings);
             let from_variable = PasswordList::from_variable(&SecretString::from(text));
             assert_eq!(exposed(&from_variable)[..expected.len()], *expected, "{text:?}");
@@ -397,20 +388,15 @@ mod tests {
         let utf16: Vec<u8> = "\u{feff}abc\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let utf16 = parse_file(&utf16).expect("a password");
         assert_eq!(exposed(&utf16), ["abc"]);
-        assert!(utf16.warnings.concat().contains("save it as UTF-8"), "{:?}", utf16.warnings);
+        texts.extend(utf16.warnings);
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
     fn errors_name_the_file_without_a_password() {
-        for (bytes, expected) in [
-            (&b""[..], "the first line of /etc/pw is empty"),
-            (b"\nabc", "the first line of /etc/pw is empty"),
-            (b"abc\n\xe9\n", "/etc/pw: line 2 is no text: save it as UTF-8"),
-            (b"a\nb\nc\nd\ne", "/etc/pw holds more than 4 passwords"),
-        ] {
-            let reason = parse_file(bytes).err().expect("an error");
-            assert!(reason.starts_with(expected), "{reason}");
-        }
+        let files = [&b""[..], b"\nabc", b"abc\n\xe9\n", b"a\nb\nc\nd\ne"];
+        let texts = files.map(|bytes| parse_file(bytes).err().expect("an error"));
+        insta::assert_snapshot!(texts.join("\n"));
         let invalid = SecretString::from("\nabc");
         assert_eq!(exposed(&PasswordList::from_variable(&invalid)), ["\nabc"]);
     }

@@ -757,20 +757,20 @@ mod tests {
             |text: &str| pem_file(text.as_bytes()).certificates().expect_err("refused").problem;
         let key_error =
             |text: &str| pem_file(text.as_bytes()).private_key().expect_err("refused").problem;
-        let broken =
-            |kind| format!("the {kind} in line {next} of /tls/file.pem {BROKEN_PEM_MESSAGE}");
         let damaged = certificate.replacen("\nM", "\n?", 1);
-        assert_eq!(ca_error(&format!("{certificate}{damaged}")), broken("certificate"));
-        assert_eq!(ca_error(&format!("{certificate}{}", cut(&certificate))), broken("certificate"));
-        assert_eq!(key_error(&format!("{certificate}{}", cut(&key))), broken("key"));
-        assert_eq!(ca_error(&key), "there is no certificate in /tls/file.pem (PEM)");
-        assert_eq!(key_error(""), "there is no unencrypted private key in /tls/file.pem (PEM)");
-        assert!(ca_error("LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCg==").contains("`base64 -d`"));
-        assert!(ca_error(&certificate.replace("CERTIFICATE", "PKCS7")).contains("openssl pkcs7"));
         let der = pem_file(certificate.as_bytes()).certificates().expect("valid").remove(0).1;
-        assert!(pem_file(&der).certificates().expect_err("refused").problem.contains("DER"));
-        let encrypted = key_error(&key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
-        assert!(encrypted.starts_with("the key in line 1 of /tls/file.pem is encrypted"));
+        let texts = [
+            ca_error(&format!("{certificate}{damaged}")),
+            ca_error(&format!("{certificate}{}", cut(&certificate))),
+            key_error(&format!("{certificate}{}", cut(&key))),
+            ca_error(&key),
+            key_error(""),
+            ca_error("LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCg=="),
+            ca_error(&certificate.replace("CERTIFICATE", "PKCS7")),
+            pem_file(&der).certificates().expect_err("refused").problem,
+            key_error(&key.replace("PRIVATE", "ENCRYPTED PRIVATE")),
+        ];
+        insta::assert_snapshot!(texts.join("\n").replace(&format!(" {next} "), " NEXT "));
     }
 
     fn parse_time(text: &str) -> Option<u64> {
@@ -826,11 +826,7 @@ mod tests {
         assert!(validity.needs_warning(at(9 * SECONDS_PER_DAY)));
         assert!(!validity.needs_warning(at(85 * SECONDS_PER_DAY)));
         assert!(validity.needs_warning(at(87 * SECONDS_PER_DAY)));
-        assert_eq!(validity.status(at(87 * SECONDS_PER_DAY)).to_string(), "expires in 13 days");
-        assert_eq!(validity.status(at(101 * SECONDS_PER_DAY)).to_string(), "expired 24 hours ago");
-        assert_eq!(
-            validity.status(at(10 * SECONDS_PER_DAY - 90)).to_string(),
-            "is valid only in 90 s"
-        );
+        let times = [87 * SECONDS_PER_DAY, 101 * SECONDS_PER_DAY, 10 * SECONDS_PER_DAY - 90];
+        insta::assert_snapshot!(times.map(|it| validity.status(at(it)).to_string()).join("\n"));
     }
 }

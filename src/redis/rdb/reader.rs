@@ -310,26 +310,28 @@ mod tests {
         damaged[zipped.len() - 6] ^= 1;
         let tar = [&[0; TAR_MAGIC_AT][..], b"ustar", &[0; 250], &file].concat();
         let prefixed = [&b"Defaulted container\n"[..], &file].concat();
-        for (input, expected) in [
-            (&b""[..], "it is empty"),
-            (b"GIF89a, and more", "not an RDB file: restore a dump.rdb"),
-            (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", "part of an append-only file"),
-            (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "part of an append-only file"),
-            (b"REDIS0010\xfa\x08aof-base\xc0\x01\xff\0\0\0\0\0\0\0\0", "lacks the later writes"),
-            (b"REDIS0009\xfa\x0caof-preamble\xc0\x01\xff", "lacks the later writes"),
-            (b"\x28\xb5\x2f\xfd and more", "`zstd -d`"),
-            (&gzip(&zipped), "compressed twice"),
-            (&gzip(&tar), "`tar -xf`"),
-            (&prefixed, "`tail -c +21`"),
-            (&file.repeat(2), "other data follows its end"),
-            (&zipped[..zipped.len() / 2], "gzip data is damaged"),
-            (&damaged, "gzip data is damaged"),
-            (&gzip(&file[..4_000]), "its end is missing: copy the file anew"),
+        let mut texts = Vec::new();
+        for input in [
+            &b""[..],
+            b"GIF89a, and more",
+            b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n",
+            b"file appendonly.aof.1.base.rdb seq 1 type b\n",
+            b"REDIS0010\xfa\x08aof-base\xc0\x01\xff\0\0\0\0\0\0\0\0",
+            b"REDIS0009\xfa\x0caof-preamble\xc0\x01\xff",
+            b"\x28\xb5\x2f\xfd and more",
+            &gzip(&zipped),
+            &gzip(&tar),
+            &prefixed,
+            &file.repeat(2),
+            &zipped[..zipped.len() / 2],
+            &damaged,
+            &gzip(&file[..4_000]),
         ] {
             let result = read(input).map(|file| file.len());
-            let is_named = matches!(&result, Err(ReadError::Invalid(it)) if it.contains(expected));
-            assert!(is_named, "{expected}: {result:?}");
+            let Err(ReadError::Invalid(text)) = result else { panic!("{result:?}") };
+            texts.push(text);
         }
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]

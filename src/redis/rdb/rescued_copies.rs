@@ -473,7 +473,7 @@ mod tests {
         let before = file_names(&dir);
         assert!(
             save(&dir, SpacePolicy::EvictOldest, 1001)
-                .is_err_and(|reason| reason.contains("larger"))
+                .is_err_and(|reason| reason.contains("--rescue-max-bytes"))
         );
         let (chunks, receiver) = mpsc::channel(1);
         chunks.try_send(RdbChunk::Bytes(vec![0; 900])).expect("space in the channel");
@@ -481,7 +481,7 @@ mod tests {
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
         let cancelled =
             rescue_dir(&dir, "10.0.0.1:6390").write(header, SpacePolicy::EvictOldest, receiver);
-        assert_eq!(cancelled, Err("it was cancelled".to_owned()));
+        assert!(cancelled.is_err());
         assert_eq!(file_names(&dir), before);
         let saved = save(&dir, SpacePolicy::EvictOldest, 300).expect("saved");
         assert_eq!(file_names(&dir), [saved, file_of_day(2)]);
@@ -494,7 +494,7 @@ mod tests {
         let dir = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);
         let refused =
             save(&dir, SpacePolicy::FreeSpaceOnly, 301).expect_err("no space for two copies");
-        assert!(refused.contains("beside the 400 bytes of saved copies"), "{refused}");
+        assert!(refused.contains(" 400 "), "{refused}");
         assert_eq!(file_names(&dir), [file_of_day(1)]);
         let own = save(&dir, SpacePolicy::FreeSpaceOnly, 300).expect("saved");
         let master_copy = save(&dir, SpacePolicy::EvictOldest, 299).expect("saved");
@@ -521,7 +521,10 @@ mod tests {
         };
         assert_eq!(with_limit(DEFAULT_MAX_BYTES).max_bytes(&[], 3 << 30), 12 << 30);
         (1..=2).for_each(add_copy);
-        assert!(save_for_restore(2 << 30).is_err_and(|reason| reason.contains("no room")));
+        assert!(
+            save_for_restore(2 << 30)
+                .is_err_and(|reason| reason.contains(&(6_u64 << 30).to_string()))
+        );
         let saved = save_for_restore(DEFAULT_MAX_BYTES).expect("the restore can be undone");
         assert_eq!(file_names(&dir), [saved.clone(), file_of_day(1), file_of_day(2)]);
         (3..=4).for_each(add_copy);

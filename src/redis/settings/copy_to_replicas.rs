@@ -836,7 +836,7 @@ mod tests {
         tracker.start_run(snapshot("", "0", &["default", "bob"]));
         tracker.record_successor(successor(1), snapshot("", "0", &["default", "eve"]));
         let users: Vec<_> = tracker.differences.users.iter().cloned().collect();
-        assert_eq!(users, ["bob is missing there", "eve exists only there"]);
+        assert!(matches!(&users[..], [one, other] if one.contains("bob") && other.contains("eve")));
         tracker.retain_successors(&[]);
         assert_eq!(
             tracker.differences,
@@ -879,16 +879,9 @@ mod tests {
         let same = users(&["user ada on #22 #11 ~* +@all", "user bob on nopass +set +get"]);
         assert_eq!(user_differences(&local, &same), [""; 0]);
         let other = users(&["user ada on #33 ~* +@all", "user eve off"]);
-        let expected = ["ada has other rules or passwords there", "bob is missing there"];
-        assert_eq!(
-            user_differences(&local, &other),
-            [expected.as_slice(), &["eve exists only there"]].concat()
-        );
         let names: AclUsers = other.keys().map(|name| (name.clone(), None)).collect();
-        assert_eq!(
-            user_differences(&local, &names),
-            ["bob is missing there", "eve exists only there"]
-        );
+        let texts = [other, names].map(|it| user_differences(&local, &it).join("; "));
+        insta::assert_snapshot!(texts.join("\n"));
         assert_eq!(
             user_differences(&local, &AclUsers::new()),
             [""; 0],

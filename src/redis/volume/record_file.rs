@@ -334,10 +334,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let refusal = || RecordFile::open(dir.path()).err().unwrap().to_string();
         let first = RecordFile::open(dir.path()).unwrap();
-        assert!(refusal().contains("another node uses it"));
+        let in_use = refusal();
         drop(first);
         let text = with_checksum("redis-hive-record 2\nsequence 4\n");
         fs::write(dir.path().join(FILE_NAME), text).unwrap();
-        assert!(refusal().contains("a newer redis-hive"));
+        let text = [in_use, refusal()].join("\n");
+        insta::assert_snapshot!(text.replace(dir.path().to_str().unwrap(), "DIR"));
     }
 }

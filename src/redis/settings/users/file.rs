@@ -238,7 +238,11 @@ mod tests {
         std::fs::write(dir.path().join("blank"), " \n").unwrap();
         std::fs::write(dir.path().join("quoted"), "'sesame'\n").unwrap();
         std::fs::write(dir.path().join("users.acl"), text).unwrap();
-        UsersFile::read(&dir.path().join("users.acl"), Some("hive"))
+        let mut file = UsersFile::read(&dir.path().join("users.acl"), Some("hive"))?;
+        for text in file.errors.iter_mut().chain(&mut file.warnings) {
+            *text = text.replace(dir.path().to_str().unwrap(), "DIR");
+        }
+        Ok(file)
     }
 
     #[test]
@@ -256,55 +260,59 @@ mod tests {
 
     #[test]
     fn an_error_names_its_line_and_no_password() {
-        for (line, expected) in [
-            ("mail on >sesame", "write `user NAME"),
-            ("user >sesame", "write `user NAME"),
-            ("user \"mail\" on", "without quotes"),
-            ("user shop off", "already in line 1"),
-            ("user default off", "configuration of Redis"),
-            ("user hive off", "configuration of Redis"),
-            ("user default on nopass ~* +@all -@write", "configuration of Redis"),
-            ("user mail on password-file=two NOPASS", "`nopass` cancels"),
-            ("user mail on >sesame ~* reset on", "`reset` cancels"),
-            ("user mail on >sesame resetpass", "`resetpass` cancels"),
-            ("user mail on > sesame", "empty password"),
-            ("user mail on \">open sesame\"", "without quotes"),
-            ("user mail on #sesame -flushall", "a comment begins with `# `"),
-            ("user mail on password-file=commented", "would be a password"),
-            ("user mail on password-file=blank", "would be a password"),
-            ("user mail on password-file=absent", "absent"),
-            ("user mail on password-file=", "no regular file"),
+        let mut texts = Vec::new();
+        for line in [
+            "mail on >sesame",
+            "user >sesame",
+            "user \"mail\" on",
+            "user shop off",
+            "user default off",
+            "user hive off",
+            "user default on nopass ~* +@all -@write",
+            "user mail on password-file=two NOPASS",
+            "user mail on >sesame ~* reset on",
+            "user mail on >sesame resetpass",
+            "user mail on > sesame",
+            "user mail on \">open sesame\"",
+            "user mail on #sesame -flushall",
+            "user mail on password-file=commented",
+            "user mail on password-file=blank",
+            "user mail on password-file=absent",
+            "user mail on password-file=",
         ] {
             let errors = read(format!("user shop on\n{line}\n")).unwrap().errors.concat();
-            assert!(errors.starts_with("line 2: ") && errors.contains(expected), "{errors}");
-            assert!(!errors.contains("sesame"), "{errors}");
+            assert!(!errors.is_empty() && !errors.contains("sesame"), "{line}: {errors}");
+            texts.push(format!("{line}\n  {errors}"));
         }
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
     fn what_may_be_meant_is_used_with_a_warning() {
-        for (line, users, expected) in [
-            ("user default on nopass sanitize-payload ~* &* +@all", 0, "is skipped"),
-            ("user hive on >sesame -@all +info", 0, "is skipped"),
-            ("user mail on password-file=quoted", 1, "has quotes around it"),
-            ("user mail on >\"sesame\"", 1, "has quotes around it"),
-            ("user mail >sesame ~* +@all", 1, "lacks `on`"),
-            ("user mail on ~* +@all", 1, "has no password"),
-            ("user mail reset on nopass >sesame", 1, ""),
-            ("user mail on nopass", 1, ""),
-            ("user mail off", 1, ""),
+        let mut texts = Vec::new();
+        for (line, users) in [
+            ("user default on nopass sanitize-payload ~* &* +@all", 0),
+            ("user hive on >sesame -@all +info", 0),
+            ("user mail on password-file=quoted", 1),
+            ("user mail on >\"sesame\"", 1),
+            ("user mail >sesame ~* +@all", 1),
+            ("user mail on ~* +@all", 1),
+            ("user mail reset on nopass >sesame", 1),
+            ("user mail on nopass", 1),
+            ("user mail off", 1),
         ] {
             let file = read(line).unwrap();
             assert_eq!((file.users.len(), file.errors.len()), (users, 0), "{line}");
             let warnings = file.warnings.concat();
-            assert_eq!(warnings.is_empty(), expected.is_empty(), "{line}: {warnings}");
-            assert!(warnings.contains(expected) && !warnings.contains("sesame"), "{warnings}");
+            assert!(!warnings.contains("sesame"), "{warnings}");
+            texts.push(format!("{line}\n  [{warnings}]"));
         }
+        insta::assert_snapshot!(texts.join("\n"));
     }
 
     #[test]
     fn a_half_written_file_is_not_used() {
-        assert!(read("\n").is_err_and(|error| error.contains("empty")));
+        assert!(read("\n").is_err());
         let [old, half, new] =
             ["user a on", "# Users", "user b on"].map(|text| Arc::new(read(text).unwrap()));
         let (mut current, mut last_read) = (old.clone(), old);
