@@ -37,6 +37,7 @@ use crate::helpers::switchover::switch_over;
 
 /// The hive's timeouts are a minute, so neither the nodes nor the proxy have waited for one.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn writes_continue_after_the_master_is_killed() {
     assert_writes_continue_after(Hive::kill, &[]);
 }
@@ -61,6 +62,7 @@ fn assert_writes_continue_after(fault: fn(&mut Hive, u8, NodePart), flags: &[&st
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_switchover_is_not_noticed() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let proxy = AppProxyProcess::start(&hive, &[]);

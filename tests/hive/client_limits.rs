@@ -209,6 +209,7 @@ fn a_user_that_leaks_connections_locks_no_other_user_out() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn clients_of_several_users_are_listed_through_a_switchover() {
     let Some(mut hive) = hive_with_users(&[]) else { return };
     let before = hive.wait_until_stable();

@@ -92,6 +92,7 @@ fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3:witness");

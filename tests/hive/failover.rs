@@ -54,7 +54,9 @@ loss_tests! {
     a_followers_sidecar_is_stopped: Follower Sidecar Stopped;
     #[ignore = "a part of `tests/run all`"]
     a_followers_redis_is_stopped: Follower Redis Stopped;
+    #[ignore = "a part of `tests/run all`"]
     a_follower_is_stopped: Follower Both Stopped;
+    #[ignore = "a part of `tests/run all`"]
     the_leaders_redis_is_killed: Leader Redis Killed;
     the_leader_is_killed: Leader Both Killed;
     #[ignore = "a part of `tests/run all`"]
@@ -216,6 +218,7 @@ fn the_earlier_timestamp_and_then_the_lower_address_wins() {
 
 /// The replica has received the whole file, so it becomes the master once it has loaded the file.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_master_dies_while_the_only_replica_loads() {
     let Some(mut hive) = Hive::with_nodes(1) else { return };
     if hive.is_too_old(SILENT_LOAD_REASON) {

@@ -70,6 +70,7 @@ fn wait_until_master_is_watched(hive: &Hive, master: u8) {
 /// When the node wakes, its Redis accepts no write as a master: neither through its sidecar nor
 /// from direct clients.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_frozen_leader_is_replaced_and_wakes_fenced() {
     let Some(mut hive) = Hive::with_flags(3, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     let before = hive.wait_until_stable();

@@ -628,6 +628,7 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
 /// Only the importing node knows of its import. The commands must find it through a node that has
 /// just started, and must name it if it is frozen.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn an_import_is_not_denied_while_its_node_is_not_heard() {
     let Some(mut hive) = hive_with_rescue_dir(3) else { return };
     let master = hive.wait_until_stable().master;
@@ -681,6 +682,7 @@ fn deaths_before_the_cutover_lose_nothing() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_old_server_accepts_writes_again_if_the_importing_node_dies() {
     let Some(program) = find_redis() else { return };
     assert_death_in_cutover_is_undone(&program);

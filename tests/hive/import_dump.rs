@@ -53,6 +53,7 @@ fn nearly_full_cache() -> Option<RedisServer> {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_nearly_full_cache_evicts_nothing_for_a_dump() {
     let Some(server) = nearly_full_cache() else { return };
     assert!(dump(server.addr).contains("wrote 2060 keys"));

@@ -232,6 +232,7 @@ fn assert_status_names_the_missing_member(has_volumes: bool, role: Role) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn without_volumes_status_says_why_the_replica_in_sync_confirms_nothing() {
     assert_status_names_the_missing_member(false, Role::Replica);
 }

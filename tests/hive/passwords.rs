@@ -35,6 +35,7 @@ fn hive_with_documented_user(password: &str) -> Option<(Hive, SecretMount)> {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hive_works_with_the_default_user_disabled() {
     let auth = Auth::User { name: "hive".into(), password: "correct-horse".into() };
     let Some(mut hive) = Hive::with_options(3, |options| options.auth = auth) else { return };

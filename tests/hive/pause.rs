@@ -50,6 +50,7 @@ fn no_node_takes_over_from_a_dead_leader_in_a_pause() {
 
 /// The leader, which received the request, dies in the pause. Another node takes over at its end.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_pause_ends_by_itself_without_its_leader() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();

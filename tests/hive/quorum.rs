@@ -27,6 +27,7 @@ use crate::helpers::switchover::switch_over;
 
 /// The followers are frozen, and in a second round killed.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_leader_without_its_quorum_accepts_no_writes() {
     let Some(mut hive) = Hive::with_flags(3, &QUORUM_FLAGS) else { return };
     for (name, lose) in [("frozen", Hive::freeze as fn(&mut _, _, _)), ("killed", Hive::kill)] {
@@ -201,6 +202,7 @@ fn no_write_is_refused_when_the_only_replica_wakes() {
 /// A new master refuses writes until a replica is connected. Clients are held for that instead,
 /// after five switchovers and two failovers.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn clients_wait_for_the_replicas_of_a_new_master() {
     let flags = [&QUORUM_FLAGS[..], &["--min-replicas-to-write=1"]].concat();
     let Some(mut hive) = Hive::with_flags(3, &flags) else { return };
@@ -222,6 +224,7 @@ fn clients_wait_for_the_replicas_of_a_new_master() {
 #[track_caller]
 /// The chart redis-ha has this line, and people bring it along.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_min_replicas_of_redis_itself_is_awaited_and_reported() {
     let configure = |it: &mut HiveOptions| it.add_redis_args(&["--min-replicas-to-write", "1"]);
     let Some(mut hive) = Hive::with_options(2, configure) else { return };

@@ -163,6 +163,7 @@ fn read_through_failover(hive: &mut Hive) -> [ReaderResult; 2] {
 /// A Redis that becomes a replica keeps its connections with all their state, and so does the read
 /// endpoint.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn sessions_at_a_local_master_stay_there_when_it_becomes_a_replica() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
@@ -304,6 +305,7 @@ fn a_woken_replica_serves_nothing_stale() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_witness_reads_from_the_current_master() {
     let Some(mut hive) = Hive::with_nodes(2) else { return };
     hive.start_witness(3);

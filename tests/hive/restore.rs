@@ -243,6 +243,7 @@ fn start_slow_restore<T>(start: fn(Command) -> T) -> Option<SlowRestore<T>> {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
     let Some(SlowRestore { mut hive, before, loading_host, old_keys, command }) =
         start_slow_restore(|command| thread::spawn(move || run_to_end(command)))
@@ -257,6 +258,7 @@ fn a_replica_that_dies_while_it_loads_the_file_changes_nothing() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_restore_whose_command_is_ended_does_not_complete() {
     let start = |mut command: Command| command.stderr(Stdio::null()).spawn().expect("it starts");
     let Some(SlowRestore { mut hive, before, loading_host, old_keys, mut command }) =
@@ -360,6 +362,7 @@ fn an_empty_hive_names_the_path_that_it_cannot_read() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     // Without any backup the hive begins empty.

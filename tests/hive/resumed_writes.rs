@@ -68,6 +68,7 @@ fn assert_writes_resume(hive: &mut Hive, host: u8) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn three_of_five_copies_elect_beside_a_member_that_has_restarted_empty() {
     let Some(mut hive) = empty_hive() else { return };
     let flags = ["--quorum=3", "--members=n1,n2,n3,n4,n5", "--sync-replicas=2"];

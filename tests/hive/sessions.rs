@@ -18,6 +18,7 @@ use crate::helpers::switchover::switch_over;
 const DEBUG_LOG_FLAG: &str = "--log-level=debug";
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn busy_clients_do_not_notice_switchovers() {
     assert_switchovers_are_unnoticed(false);
 }

@@ -61,6 +61,7 @@ fn the_last_copy_waits_for_a_slow_first_sync() {
 
 /// The only new node has no copy yet, so one of the old nodes continues as the leader.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn all_old_nodes_receive_sigterm_at_once() {
     let hive = Hive::with_options(3, |options| options.add_redis_args(&SLOW_SYNC_ARGS));
     let Some(mut hive) = hive else { return };

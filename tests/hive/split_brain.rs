@@ -80,6 +80,7 @@ fn a_copy_that_could_not_be_saved_is_reported_until_redis_restarts() {
 /// While clients read large values, Redis reports a wrong size of its data: off by some MiB, or
 /// 2^64 bytes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_larger_data_set_wins_while_clients_read_the_smaller_one() {
     let Some(mut hive) = start_split_brain() else { return };
     // Both get the same number of keys, so that the size decides.

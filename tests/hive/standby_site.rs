@@ -60,6 +60,7 @@ fn wait_for_reply_to_write(hive: &Hive, host: u8, expected: &str) {
 /// Another node continues the copy when one dies. The promotion loses no write, the first site
 /// refuses its clients from then on, and `--standby-of` has no effect any more.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_standby_site_takes_over_from_a_running_hive() {
     let Some(mut first) = hive_with_rescue_dir(3) else { return };
     let before = first.wait_until_stable();

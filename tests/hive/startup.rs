@@ -46,6 +46,7 @@ fn a_node_returns_with_a_new_address() {
 
 /// All copies are lost, so the hive starts empty.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn all_nodes_restart() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     write_keys(&hive, 1, "gone", 10, 2);

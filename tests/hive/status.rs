@@ -153,6 +153,7 @@ fn every_node_shows_the_same_status_and_a_dead_node_is_missed_until_it_is_replac
 
 /// One Redis starts as a master. Only its own sidecar can see that, and tells the others.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_node_reports_the_problem_of_one_node() {
     let Some(mut hive) = Hive::with_nodes(2) else { return };
     hive.start_with(3, &[], &["--replicaof", "no", "one"]);

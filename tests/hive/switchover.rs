@@ -21,6 +21,7 @@ use crate::helpers::switchover::{post, switch_over_to, wait_until_leader_has_hea
 /// With `redis-hive switchover` and with `POST /switchover`, at the leader and at a follower, with
 /// and without a target. Ten clients write through all nodes.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn switchovers_lose_nothing() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
@@ -135,6 +136,7 @@ fn a_switchover_to_a_frozen_redis_is_undone() {
 
 /// Both followers request the master for themselves. Both get an answer, and one gets the master.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn two_switchovers_at_once() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = wait_until_leader_has_heard_all(&mut hive);
@@ -154,6 +156,7 @@ fn two_switchovers_at_once() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_leaders_sidecar_dies_during_a_switchover() {
     assert_crash_in_switchover_loses_nothing(true);
 }

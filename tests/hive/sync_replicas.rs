@@ -366,6 +366,7 @@ fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
 
 /// Replies are waiting for their confirmation when the switchover begins.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn switchovers_lose_nothing_and_move_all_clients() {
     for mode in ["session", "shared"] {
         let Some((mut hive, _)) = start_members(1, &["--sync-reads=on", "--pool-mode", mode])
@@ -411,6 +412,7 @@ fn sidecars_that_all_restart_forget_nothing() {
 
 /// With `--sync-mode preferred`, a stopping node declares its copy as lost. A killed node cannot.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_copy_that_was_declared_lost_is_not_waited_for() {
     let flags = ["--sync-mode=preferred", SHORT_HOLD_TIMEOUT_FLAG];
     let Some((mut hive, before)) = start_members(2, &flags) else { return };

@@ -68,6 +68,7 @@ fn client_certificates(ca: &str, identity: &Identity) -> TlsCertificates {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_hive_with_tls_switches_over_and_fails_over() {
     let Some((mut hive, _mount)) = start_tls_hive(&CertificateAuthority::new("CA")) else { return };
     let before = hive.wait_until_stable();

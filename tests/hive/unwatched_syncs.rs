@@ -242,6 +242,7 @@ fn a_restarted_pod_does_not_set_back_a_restored_hive_that_had_an_acting_leader()
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_still_loads_old_data_does_not_undo_a_restore() {
     let Some(mut hive) = Hive::with_flags(0, &[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     let secret = secret_flag(&hive);

@@ -49,6 +49,7 @@ fn the_available_mode_works() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_quorum_works() {
     let Some(mut hive) = empty_hive(&QUORUM_FLAGS) else { return };
     hive.start_nodes(3, &[]);
@@ -56,6 +57,7 @@ fn a_quorum_works() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_durable_mode_works() {
     let Some(mut hive) = empty_hive(&[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     for host in 1..=3 {

@@ -121,6 +121,7 @@ fn a_person_chooses_the_volume_of_an_earlier_life_in_a_running_hive() {
 /// The second outage comes before a replica has copied the first winner, so the members of the
 /// second start know nothing of the first.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_disk_from_before_the_latest_start_without_is_kept_and_follows() {
     let Some(mut hive) = persistent_hive(&[]) else { return };
     let mut keys = write(&hive, 1, "before", 10);

@@ -76,6 +76,7 @@ fn only_one_of_two_replicas_asks_for_votes() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
@@ -123,6 +124,7 @@ fn return_at_exchanged_addresses(
 
 /// The replica that has missed writes finds a master with a higher epoch at the address of its own.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn all_pods_return_at_each_others_addresses_with_their_volumes() {
     let Some(options) = options(&[VOLUMES]) else { return };
     let mut cluster = Cluster::formed(options);
@@ -213,6 +215,7 @@ fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(with_node_timeout(options, 2000));

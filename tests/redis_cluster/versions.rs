@@ -65,6 +65,7 @@ fn a_cluster_starts_from_the_volumes_of_a_release() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_new_cluster_begins_with_the_backup_of_a_release() {
     for commit in RELEASES {
         let Some(mut cluster) = cluster_for_stored_files() else { return };

@@ -149,6 +149,7 @@ fn the_settings_cause_no_warning() {
 
 /// A witness has other volumes than a node with a Redis, and a component may forget them.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn every_component_works_beside_a_witness() {
     let folder = repo_root().join("deploy/kubernetes/components");
     for component in std::fs::read_dir(folder).expect("a folder") {

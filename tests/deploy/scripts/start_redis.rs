@@ -436,6 +436,7 @@ fn an_error_in_a_file_is_found_by_its_line() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_long_file_is_read_by_redis_itself() {
     for mode in MODES {
         let container = config_echo_container().of(mode);

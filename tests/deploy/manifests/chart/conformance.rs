@@ -43,6 +43,7 @@ fn lint_passes() {
 
 /// Because of this, most other tests need only one version of Helm.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn both_helm_versions_render_the_same() {
     let helms = both_helm_versions();
     let [old, new] = helms.as_slice() else { return };
@@ -60,8 +61,18 @@ fn both_helm_versions_render_the_same() {
 
 #[test]
 fn everything_fits_the_schemas_of_kubernetes() {
+    assert_fits_schemas(&KUBE_VERSIONS[1..2]);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn everything_fits_the_schemas_of_older_and_newer_versions() {
+    assert_fits_schemas(&[&OLD_KUBE_VERSIONS[..], &KUBE_VERSIONS].concat());
+}
+
+fn assert_fits_schemas(versions: &[&str]) {
     let Some(helm) = newest_helm() else { return };
-    for version in KUBE_VERSIONS.iter().chain(&OLD_KUBE_VERSIONS) {
+    for version in versions {
         let text: Vec<String> = all_values()
             .iter()
             .map(|(_, values)| render_chart(&helm, values, &format!("{version}.0")))

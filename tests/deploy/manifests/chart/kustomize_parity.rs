@@ -187,6 +187,7 @@ fn differences_are_detected() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_chart_renders_the_same_scripts() {
     let locations = [
         ("overlays/old-clusters", "start-redis.sh"),

@@ -101,6 +101,7 @@ fn running_hive(manifests: &str, ready: u32, revision: &str) -> Vec<Value> {
 
 /// Does what each refusal says. Each step is written as the number of pods and the members.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_refusals_lead_through_a_change_of_members_one_step_at_a_time() {
     let Some(helm) = newest_helm() else { return };
     let [three, four, five] = ["2", "3, replicas: 4", "3, replicas: 5"]
