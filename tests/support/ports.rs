@@ -13,7 +13,7 @@ use tokio::net::TcpSocket;
 const PORTS: Range<u16> = 10_000..20_000;
 
 /// Returns `N` consecutive ports on which nothing listens, and which no other test gets while this
-/// process lives. The UDP port with the same number is the lock, also in `tests/clients/hive.py`.
+/// process lives. The UDP port with the same number is the lock.
 pub fn free_ports<const N: usize>() -> [u16; N] {
     static RESERVATIONS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     loop {

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use hive_test_support::files::{TempDir, repo_root, temp_dir};
 use hive_test_support::markdown::{CodeBlock, Document, code_blocks, documents};
+use hive_test_support::namespaces::isolate;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{built_exe, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
@@ -198,6 +199,10 @@ fn no_documented_command_ends_a_secret_with_a_line_end() {
 /// The blocks of one document run in order in one sandbox, because they build on each other.
 #[test]
 fn commands_that_need_no_cluster_work() {
+    // The commands use fixed ports, and leave their servers running if they fail.
+    if !isolate() {
+        return;
+    }
     let mut block_count = 0;
     for document in documents() {
         let commands = shell_blocks(&document);
