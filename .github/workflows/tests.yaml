@@ -67,3 +67,17 @@ jobs:
       - run: deploy/local/install python && tests/servers hive
       - run: cargo test --locked --workspace --lib
       - run: "cargo test --locked --workspace --test hive -- failover:: switchover:: volumes::"
+  kind:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      # The runner has Docker, kind, kubectl and Helm.
+      - name: Build the image and start kind, with the first commands of the README
+        run: awk '/^```sh machine/ { found = 1; next } found && /^```/ { exit } found' README.md | bash -ex
+        env:
+          KUBECONFIG: ${{ runner.temp }}/kubeconfig
+      - name: Install a hive as the README says
+        run: tests/kubernetes/run --kubeconfig "$RUNNER_TEMP/kubeconfig" readme
