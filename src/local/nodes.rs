@@ -198,14 +198,8 @@ impl LocalHive {
         create_private_dir(&dir)?;
         let _ = fs::remove_dir_all(dir.join(DATA_DIR));
         let to_owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
-        self.nodes.push(LocalNode {
-            host,
-            ip,
-            dir,
-            processes: NodeProcesses::default(),
-            sidecar_args: to_owned(sidecar_args),
-            redis_args: to_owned(redis_args),
-        });
+        let (sidecar_args, redis_args) = (to_owned(sidecar_args), to_owned(redis_args));
+        self.nodes.push(LocalNode { sidecar_args, redis_args, ..LocalNode::new(ip, dir) });
         self.restart(host, NodePart::Both)
     }
 
@@ -217,14 +211,7 @@ impl LocalHive {
     /// No such node, or a process does not start.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let options = self.options.clone();
-        let node = self.node(host)?;
-        if part.includes_redis() && !node.is_running(NodePart::Redis) {
-            node.redis = Some(launch_redis(&options, node)?);
-        }
-        if part.includes_sidecar() && !node.is_running(NodePart::Sidecar) {
-            node.sidecar = Some(launch_sidecar(&options, node)?);
-        }
-        Ok(())
+        self.node(host)?.start(&options, part)
     }
 
     /// Sends SIGKILL and waits for the processes to end.
@@ -288,18 +275,51 @@ impl Drop for LocalHive {
     }
 }
 
-/// A node of a [`LocalHive`]: a Redis and a sidecar at one loopback address.
+/// A Redis and a sidecar at one address.
 #[derive(Debug)]
 pub struct LocalNode {
     host: u8,
     ip: Ipv4Addr,
     dir: PathBuf,
     processes: NodeProcesses,
-    sidecar_args: Vec<String>,
-    redis_args: Vec<String>,
+    /// Additional arguments for the next start of this sidecar.
+    pub sidecar_args: Vec<String>,
+    /// Additional arguments for the next start of this Redis.
+    pub redis_args: Vec<String>,
+    /// A name of `ip netns`. As in a pod, both processes listen on all addresses of that namespace.
+    pub namespace: Option<String>,
 }
 
 impl LocalNode {
+    /// A node that is not started yet, with its files in `dir`.
+    #[must_use]
+    pub fn new(ip: Ipv4Addr, dir: PathBuf) -> Self {
+        let (processes, sidecar_args, redis_args) = Default::default();
+        Self { host: ip.octets()[3], ip, dir, processes, sidecar_args, redis_args, namespace: None }
+    }
+
+    /// Starts the selected processes that are not running.
+    ///
+    /// # Errors
+    ///
+    /// A process does not start.
+    pub fn start(&mut self, options: &LocalHiveOptions, part: NodePart) -> io::Result<()> {
+        if part.includes_redis() && !self.is_running(NodePart::Redis) {
+            self.redis = Some(launch_redis(options, self)?);
+        }
+        if part.includes_sidecar() && !self.is_running(NodePart::Sidecar) {
+            self.sidecar = Some(launch_sidecar(options, self)?);
+        }
+        Ok(())
+    }
+
+    /// The program and the arguments that run `program` in the namespace of this node.
+    fn command<'a>(&self, program: &'a Path, args: Vec<OsString>) -> (&'a Path, Vec<OsString>) {
+        let Some(name) = &self.namespace else { return (program, args) };
+        let first = ["netns".into(), "exec".into(), name.into(), program.into()];
+        (Path::new("ip"), first.into_iter().chain(args).collect())
+    }
+
     #[must_use]
     pub fn host(&self) -> u8 {
         self.host
@@ -387,7 +407,8 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
     let mut args: Vec<OsString> = Vec::new();
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--port", &REDIS_PORT.to_string());
-    push("--bind", &node.ip.to_string());
+    let bind = if node.namespace.is_some() { Ipv4Addr::UNSPECIFIED } else { node.ip };
+    push("--bind", &bind.to_string());
     // All loopback connections come from 127.0.0.1, so the master would list every replica under
     // that address.
     push("--replica-announce-ip", &node.ip.to_string());
@@ -398,13 +419,19 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
         args.extend(["--appendonly", "yes", "--dbfilename", "full-sync.rdb"].map(OsString::from));
     }
     args.extend(options.redis_args.iter().chain(&node.redis_args).map(OsString::from));
-    ChildProcess::start(&options.exe, &options.redis_server, args, node.redis_log())
+    let (program, args) = node.command(&options.redis_server, args);
+    ChildProcess::start(&options.exe, program, args, node.redis_log())
 }
 
 /// Starts the sidecar of a node. A `--redis` among the additional arguments replaces the default,
 /// because clap rejects a repeated flag.
 fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<ChildProcess> {
-    let mut args = base_sidecar_args(node.ip);
+    let mut args = match node.namespace {
+        Some(_) => {
+            ["run", "--bind=0.0.0.0", "--advertise", &node.ip.to_string()].map(Into::into).into()
+        }
+        None => base_sidecar_args(node.ip),
+    };
     let extra_args = || options.sidecar_args.iter().chain(&node.sidecar_args);
     if extra_args().any(|arg| arg == "--redis")
         && let Some(index) = args.iter().position(|arg| arg == "--redis")
@@ -417,7 +444,8 @@ fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Ch
     }
     args.extend(extra_args().map(OsString::from));
     let LocalHiveOptions { exe, sidecar_env, .. } = options;
-    ChildProcess::start_with_env(exe, exe, args, sidecar_env, node.sidecar_log())
+    let (program, args) = node.command(exe, args);
+    ChildProcess::start_with_env(exe, program, args, sidecar_env, node.sidecar_log())
 }
 
 /// The arguments of a sidecar at `ip`, without `--service` or `--peer`.

@@ -8,7 +8,6 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use hive_local::nodes::{
@@ -21,7 +20,7 @@ use serde_json::Value;
 use crate::agreement::{Agreement, has_agreed_role};
 use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
-use crate::files::temp_dir;
+use crate::files::{repo_root, temp_dir, write_script};
 use crate::node_logs::check_logs;
 use crate::prerequisites::skip;
 use crate::process::exe;
@@ -77,9 +76,6 @@ pub struct TestHive {
     local: LocalHive,
     dns: ServiceDns,
     login: ClientConfig,
-    /// Limits how many hives run at once. `None` for the second hive of a test, which runs under
-    /// the permit of the first.
-    _permit: Option<HivePermit>,
 }
 
 impl TestHive {
@@ -99,11 +95,10 @@ impl TestHive {
     pub fn empty(configure: impl FnOnce(&mut HiveOptions)) -> Option<Self> {
         let mut options = HiveOptions::new(find_redis()?);
         configure(&mut options);
-        let permit = Some(HivePermit::acquire());
-        Some(Self::prepare(options, permit))
+        Some(Self::prepare(options))
     }
 
-    fn prepare(options: HiveOptions, permit: Option<HivePermit>) -> Self {
+    fn prepare(options: HiveOptions) -> Self {
         let HiveOptions { auth, client_timeout, mut nodes } = options;
         let dns = ServiceDns::start(SERVICE).expect("a DNS server");
         nodes
@@ -118,16 +113,14 @@ impl TestHive {
             local,
             dns,
             login: ClientConfig { auth, ..ClientConfig::default() }.with_timeout(client_timeout),
-            _permit: permit,
         }
     }
 
-    /// Prepares another empty hive for the same test. It needs no permit: tests that hold one
-    /// permit and wait for a second one would deadlock.
+    /// Prepares another empty hive for the same test.
     pub fn second_hive(&self, configure: impl FnOnce(&mut HiveOptions)) -> Self {
         let mut options = HiveOptions::new(self.options().redis_server.clone());
         configure(&mut options);
-        Self::prepare(options, None)
+        Self::prepare(options)
     }
 
     /// Starts an empty node and lists it in DNS.
@@ -368,6 +361,33 @@ pub fn choose_pool_mode(program: &Path, args: &mut Vec<String>) {
     }
 }
 
+/// Lets `start-redis.sh` start the server of `options` on a volume, as a container does. It gets these
+/// settings and variables in place of the server's arguments. The files for that go into `dir`.
+pub fn use_start_script(
+    options: &mut LocalHiveOptions,
+    dir: &Path,
+    settings: &str,
+    variables: &str,
+) {
+    let link = dir.join("redis-server");
+    let _ = std::fs::remove_file(&link);
+    std::os::unix::fs::symlink(options.redis_server.canonicalize().expect("a server"), link)
+        .expect("a link");
+    std::fs::write(dir.join("settings"), settings).expect("a file");
+    options.redis_server = dir.join("start-redis");
+    let (dir, root) = (dir.display(), repo_root().display());
+    let text = format!(
+        "#!/bin/sh\n\
+         while [ $1 != --dir ]; do\n\
+         case $1 in --bind) bind=$2 ;; --replica-announce-ip) ip=$2 ;; esac; shift; done\n\
+         cp {dir}/settings $2/../redis.conf\n\
+         printf 'bind %s\\nreplica-announce-ip %s\\n' $bind $ip >$2/../address.conf\n\
+         PATH={dir}:$PATH REDIS_CONF_DIR=$2/.. REDIS_DATA=$2 HIVE_PERSISTENCE=aof {variables} \
+         exec sh '{root}/deploy/kubernetes/base/config/start-redis.sh'\n"
+    );
+    write_script(&options.redis_server, &text);
+}
+
 /// `/status` at an address, if it answers.
 pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
     let addr = SocketAddr::from((ip, HTTP_PORT));
@@ -379,29 +399,4 @@ pub(crate) fn fetch_status(ip: Ipv4Addr, timeout: Duration) -> Option<Value> {
 pub fn http_code(ip: Ipv4Addr, path: &str) -> u16 {
     let addr = SocketAddr::from((ip, HTTP_PORT));
     http::get(addr, path, TIMEOUT).map_or(0, |(code, _)| code)
-}
-
-/// More hives than this disturb each other's timing on two cores.
-const MAX_CONCURRENT_HIVES: usize = 5;
-
-/// The right to run one of the [`MAX_CONCURRENT_HIVES`].
-struct HivePermit;
-
-static RUNNING_HIVES: Mutex<usize> = Mutex::new(0);
-static PERMIT_RELEASED: Condvar = Condvar::new();
-
-impl HivePermit {
-    fn acquire() -> Self {
-        let running = RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_full = |n: &mut usize| *n >= MAX_CONCURRENT_HIVES;
-        *PERMIT_RELEASED.wait_while(running, is_full).unwrap_or_else(PoisonError::into_inner) += 1;
-        Self
-    }
-}
-
-impl Drop for HivePermit {
-    fn drop(&mut self) {
-        *RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        PERMIT_RELEASED.notify_one();
-    }
 }

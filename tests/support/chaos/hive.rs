@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hive_local::node_processes::NodeProcesses;
-use hive_local::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
+use hive_local::nodes::{HTTP_PORT, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, REDIS_PORT};
 use hive_local::process::ChildProcess;
 use redis::{ClientTlsConfig, TlsCertificates};
 use serde_json::Value;
@@ -26,8 +25,7 @@ use crate::agreement::{Agreement, has_agreed_role};
 use crate::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use crate::client::ClientConfig;
 use crate::dns::{SERVICE, ServiceDns};
-use crate::files::repo_root;
-use crate::hive::fetch_status;
+use crate::hive::{fetch_status, use_start_script};
 use crate::node_logs::find_panics;
 use crate::process::exe;
 use crate::servers::major_version;
@@ -140,48 +138,38 @@ impl ChaosHive {
         self.dns.list(network::node_ip(host));
         let dir = self.dir.join(format!("node-{host}"));
         std::fs::create_dir_all(&dir)?;
-        let sidecar_args = self.sidecar_args(host);
+        let mut node = LocalNode::new(network::node_ip(host), dir.clone());
+        node.namespace = Some(format!("n{host}"));
         let has_disk = self.settings.volumes.is_some_and(|volumes| volumes.real_disks);
         let disk = has_disk.then(|| Disk::new(&self.data_dir(host))).transpose()?;
-        let pod = Pod { dir, node: NodeProcesses::default(), sidecar_args, fenced: true, disk };
-        self.nodes.insert(host, pod);
-        self.restart(host, NodePart::Both)?;
-        self.add_to_service(host);
+        self.nodes.insert(host, Pod { dir, node, server: self.settings.server.clone(), disk });
+        self.recreate(host)?;
         Ok(host)
     }
 
     /// Starts a pod that has stopped at its old address, with the current settings and membership.
     pub fn recreate(&mut self, host: u8) -> io::Result<()> {
-        self.pod_mut(host)?.sidecar_args = self.sidecar_args(host);
+        self.pod_mut(host)?.node.sidecar_args = self.sidecar_args(host);
         self.restart(host, NodePart::Both)?;
-        self.add_to_service(host);
-        Ok(())
-    }
-
-    fn add_to_service(&self, host: u8) {
         if Some(host) != self.membership.witness {
             self.service.add(write_addr(host));
         }
+        Ok(())
     }
 
     fn sidecar_args(&self, host: u8) -> Vec<String> {
         let pool_mode = if (self.settings.uses_shared_pool)(host) { "shared" } else { "session" };
-        let mut args = self.common_args("run");
-        args.push(format!("--advertise={}", network::node_ip(host)));
-        args.extend(["--bind=0.0.0.0".to_owned(), format!("--pool-mode={pool_mode}")]);
+        let mut args = self.common_args();
+        args.push(format!("--pool-mode={pool_mode}"));
         args.extend(self.certificates.iter().flat_map(CertFiles::sidecar_flags));
         args.extend(self.membership.flags(host));
-        if self.settings.volumes.is_some() {
-            args.push("--persistence=aof".to_owned());
-            args.push(format!("--data-dir={}", self.data_dir(host).display()));
-        }
         args.extend(self.settings.sidecar_args.iter().cloned());
         args
     }
 
-    /// The first arguments of a sidecar or an application proxy.
-    fn common_args(&self, command: &str) -> Vec<String> {
-        let mut args = vec![command.to_owned(), "--log-format=text".to_owned()];
+    /// The flags of both a sidecar and an application proxy.
+    fn common_args(&self) -> Vec<String> {
+        let mut args = vec!["--log-format=text".to_owned()];
         args.extend([format!("--service={SERVICE}"), format!("--dns-server={}", self.dns.addr())]);
         args.extend(std::env::var("HIVE_CHAOS_LOG").map(|level| format!("--log-level={level}")));
         args
@@ -190,9 +178,8 @@ impl ChaosHive {
     /// Starts `redis-hive proxy` in a namespace of its own. Later workloads connect to it.
     pub fn start_app_proxy(&mut self) -> io::Result<()> {
         let host = self.network.add()?;
-        let mut args = self.common_args("proxy");
-        args.push(format!("--listen=0.0.0.0:{PROXY_PORT}"));
-        let args = args.into_iter().map(OsString::from).collect();
+        let args = ["proxy".to_owned(), format!("--listen=0.0.0.0:{PROXY_PORT}")];
+        let args = args.into_iter().chain(self.common_args()).map(OsString::from).collect();
         self.app_proxy = Some((host, launch(host, &exe(), args, self.dir.join("proxy.log"))?));
         Ok(())
     }
@@ -210,16 +197,18 @@ impl ChaosHive {
         let dir = self.dir.join(format!("plain-{host}"));
         std::fs::create_dir_all(&dir)?;
         let rdb_file = dir.join("dump.rdb");
-        let mut args = self.redis_args(host, PROXY_PORT, &dir)?;
+        let mut args = self.redis_args(host, PROXY_PORT);
+        args.extend(["--dir".to_owned(), dir.display().to_string()]);
         match data {
             Some(volume) if volume.is_dir() => {
                 copy_files(&volume.join("appendonlydir"), &dir.join("appendonlydir"))?;
-                args.extend(["--appendonly", "yes"].map(OsString::from));
+                args.extend(["--appendonly", "yes"].map(String::from));
             }
             Some(file) => drop(std::fs::copy(file, &rdb_file)?),
             None => {}
         }
-        args.extend(["--save", "", "--repl-diskless-sync-delay", "0"].map(OsString::from));
+        args.extend(["--save", "", "--repl-diskless-sync-delay", "0"].map(String::from));
+        let args = args.into_iter().map(OsString::from).collect();
         let _process = launch(host, &self.settings.server, args, dir.join("redis.log"))?;
         let server = PlainServer { host, rdb_file, client: self.client.clone(), _process };
         wait::try_within("the plain server has loaded its data", wait::TIMEOUT, || {
@@ -230,21 +219,19 @@ impl ChaosHive {
     }
 
     /// The arguments that all servers get.
-    fn redis_args(&self, host: u8, port: u16, dir: &Path) -> io::Result<Vec<OsString>> {
+    fn redis_args(&self, host: u8, port: u16) -> Vec<String> {
         let plain = || vec!["--port".to_owned(), port.to_string()];
-        let ports = self.certificates.as_ref().map_or_else(plain, |tls| tls.redis_flags(port));
-        let mut args: Vec<OsString> = ports.into_iter().map(OsString::from).collect();
+        let mut args = self.certificates.as_ref().map_or_else(plain, |tls| tls.redis_flags(port));
         let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
         push("--bind", "0.0.0.0");
         // Writers read this setting to learn which server executed their command.
         push("--replica-announce-ip", &network::node_ip(host).to_string());
         push("--protected-mode", "no");
-        push("--dir", &dir.to_string_lossy());
         // Digests need `DEBUG`. Redis 6 always allows it, and does not know this option.
         if major_version(&self.settings.server) >= 7 {
             push("--enable-debug-command", "yes");
         }
-        Ok(args)
+        args
     }
 
     /// The volume of a pod, if the hive has volumes.
@@ -254,55 +241,7 @@ impl ChaosHive {
 
     /// Gives a pod with a volume this server from the next start of its Redis on.
     pub fn set_server(&mut self, host: u8, server: &Path) -> io::Result<()> {
-        let link = self.pod_mut(host)?.dir.join("redis-server");
-        let _ = std::fs::remove_file(&link);
-        std::os::unix::fs::symlink(std::fs::canonicalize(server)?, link)
-    }
-
-    /// Starts a pod's Redis with the data on its volume, as a container does.
-    fn start_redis_on_volume(&mut self, host: u8, appendfsync: &str) -> io::Result<()> {
-        let (dir, data) = (self.pod_mut(host)?.dir.clone(), self.data_dir(host));
-        std::fs::create_dir_all(&data)?;
-        let args = self.redis_args(host, REDIS_PORT, &data)?;
-        let conf: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
-        std::fs::write(
-            dir.join("redis.conf"),
-            format!(" {}", conf.join(" ")).replace(" --", "\n"),
-        )?;
-        if !dir.join("redis-server").exists() {
-            self.set_server(host, &self.settings.server.clone())?;
-        }
-        let script = repo_root().join("deploy/kubernetes/base/config/start-redis.sh");
-        let args = [
-            format!("PATH={}:/usr/bin:/bin", dir.display()),
-            format!("REDIS_CONF_DIR={}", dir.display()),
-            format!("REDIS_DATA={}", data.display()),
-            format!("REDIS_APPENDFSYNC={appendfsync}"),
-            "HIVE_PERSISTENCE=aof".to_owned(),
-            "sh".to_owned(),
-            script.display().to_string(),
-        ];
-        let args = args.map(OsString::from).into();
-        self.pod_mut(host)?.node.redis =
-            Some(launch(host, Path::new("env"), args, dir.join("redis.log"))?);
-        Ok(())
-    }
-
-    /// Starts a pod's Redis: with its volume if it has one, otherwise with an empty directory.
-    fn start_redis(&mut self, host: u8) -> io::Result<()> {
-        if let Some(volumes) = self.settings.volumes {
-            return self.start_redis_on_volume(host, volumes.appendfsync);
-        }
-        let Pod { dir, fenced, .. } = self.pod_mut(host)?;
-        // The first five words of `BOOT_FENCE` are the fence itself: `--replicaof` and
-        // `--replica-serve-stale-data` with their values.
-        let boot_flags = BOOT_FENCE.iter().skip(if *fenced { 0 } else { 5 });
-        let (data, log) = (dir.join("redis"), dir.join("redis.log"));
-        let _ = std::fs::remove_dir_all(&data);
-        std::fs::create_dir_all(&data)?;
-        let mut args = self.redis_args(host, REDIS_PORT, &data)?;
-        args.extend(boot_flags.map(OsString::from));
-        self.pod_mut(host)?.node.redis = Some(launch(host, &self.settings.server, args, log)?);
+        self.pod_mut(host)?.server = server.to_owned();
         Ok(())
     }
 
@@ -310,23 +249,32 @@ impl ChaosHive {
     /// its next start.
     pub fn set_fenced(&mut self, host: u8, fenced: bool) {
         if let Some(pod) = self.nodes.get_mut(&host) {
-            pod.fenced = fenced;
+            let undo = ["--replicaof", "no", "one", "--replica-serve-stale-data", "yes"];
+            pod.node.redis_args = if fenced { Vec::new() } else { undo.map(String::from).into() };
         }
     }
 
     /// Starts the processes of `part` that do not run.
     pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let has_redis = Some(host) != self.membership.witness;
-        if part != NodePart::Sidecar
-            && has_redis
-            && !self.pod_mut(host)?.node.is_running(NodePart::Redis)
-        {
-            self.start_redis(host)?;
-        }
+        let (redis_args, volumes) = (self.redis_args(host, REDIS_PORT), self.settings.volumes);
         let pod = self.pod_mut(host)?;
-        if part != NodePart::Redis && !pod.node.is_running(NodePart::Sidecar) {
-            let args = pod.sidecar_args.iter().map(OsString::from).collect();
-            pod.node.sidecar = Some(launch(host, &exe(), args, pod.dir.join("hive.log"))?);
+        let mut options =
+            LocalHiveOptions { redis_args, ..LocalHiveOptions::new(exe(), pod.server.clone()) };
+        options.persistence = volumes.is_some();
+        if let Some(VolumeSettings { appendfsync, .. }) = volumes
+            && !pod.node.is_running(NodePart::Redis)
+        {
+            let settings = format!(" {}\n", options.redis_args.join(" ")).replace(" --", "\n");
+            use_start_script(
+                &mut options,
+                &pod.dir,
+                &settings,
+                &format!("REDIS_APPENDFSYNC={appendfsync}"),
+            );
+        }
+        if has_redis || part != NodePart::Redis {
+            pod.node.start(&options, if has_redis { part } else { NodePart::Sidecar })?;
         }
         let pids = pod.pids();
         self.monitor.watch_node(host, pids, has_redis);
@@ -564,9 +512,8 @@ impl ChaosHive {
 
 struct Pod {
     dir: PathBuf,
-    node: NodeProcesses,
-    sidecar_args: Vec<String>,
-    fenced: bool,
+    node: LocalNode,
+    server: PathBuf,
     disk: Option<Disk>,
 }
 
