@@ -13,7 +13,7 @@ fn replay_command(plan: &str, seed: u64) -> String {
     format!("HIVE_SIM_PLAN={plan} HIVE_SIM_SEED={seed} cargo simulate replay -- --nocapture")
 }
 
-/// `tests/run` keeps the default, and `tests/run all` chooses a new seed each time.
+/// `tests/run` keeps the default, and `tests/run search` chooses a new seed each time.
 pub fn first_seed() -> u64 {
     env_number("HIVE_SIM_FIRST_SEED").unwrap_or(0)
 }
