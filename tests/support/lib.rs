@@ -7,6 +7,7 @@
 //! - A whole Redis Cluster as processes: [`cluster`].
 //! - Clients: [`client`], [`service`], [`keys`], [`writer`], [`http`], [`browser`].
 //! - Programs and files of earlier versions: [`releases`].
+//! - The texts of messages: [`snapshots`].
 //! - Single servers: [`servers`], [`redis_server`], [`fake_redis`], [`dropping_server`], [`dns`].
 //! - The machine: [`files`], [`process`], [`ports`], [`namespaces`], [`certificates`],
 //!   [`prerequisites`].
@@ -46,5 +47,6 @@ pub mod rng;
 pub mod servers;
 pub mod service;
 pub mod settings;
+pub mod snapshots;
 pub mod wait;
 pub mod writer;
