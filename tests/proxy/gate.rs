@@ -123,7 +123,7 @@ fn a_new_client_gets_an_error_if_the_lease_is_not_renewed() {
     let proxy = TestProxy::forwarding_with(server.addr, set_short_hold_timeout);
     proxy.set_lease(Some(boot_time()));
     let text = read_all(&proxy.client());
-    assert_hold_timed_out(&text, "no node has confirmed the master for", started);
+    assert_hold_timed_out(&text, "master_unconfirmed", started);
 }
 
 /// Clients connect and disconnect while leases end and are renewed as fast as possible.

@@ -193,8 +193,8 @@ fn a_new_client_held_for_too_long_gets_an_error() {
     let (server, started) = (TestServer::echo(), Instant::now());
     let proxy = TestProxy::start_with(set_short_hold_timeout);
     proxy.set_route(held_route(1, server.addr));
-    let reason = format!("the planned change of the master {} has taken", server.addr);
-    assert_hold_timed_out(&read_all(&proxy.client()), &reason, started);
+    let text = read_all(&proxy.client()).replace(&server.addr.to_string(), "[master]");
+    assert_hold_timed_out(&text, "planned_change", started);
     assert_eq!(server.accepted(), 0);
 }
 

@@ -9,8 +9,11 @@ use hive_test_support::wait;
 use crate::support::*;
 
 /// Clients recognize the first part as the error of Redis, and the rest names the flag.
-const USER_LIMIT_ERROR: &str =
-    "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)";
+#[track_caller]
+fn assert_user_is_limited(reply: String) {
+    assert!(reply.starts_with(MAX_CLIENTS_ERROR.trim_end()), "{reply}");
+    assert!(reply.contains("--max-clients-per-user"), "{reply}");
+}
 
 #[test]
 fn one_client_too_many_gets_an_error() {
@@ -77,18 +80,15 @@ fn one_user_cannot_take_the_slots_of_another() {
     let both = [log_in("shop"), log_in("shop")];
     assert!(both.iter().all(|(_, reply)| reply == "OK"));
     let (third, reply) = log_in("shop");
-    assert_eq!(reply, USER_LIMIT_ERROR);
+    assert_user_is_limited(reply);
     third.expect_closed();
     let (mut jobs, reply) = log_in("jobs");
     assert_eq!(reply, "OK", "each user has its own slots");
     assert_eq!(jobs.call(&["PING"]), "PONG");
     let (second, reply) = connect_and_call(&proxy, &["PING"]);
     assert_eq!(reply, "PONG");
-    assert_eq!(
-        connect_and_call(&proxy, &["SET", "a", "1"]).1,
-        USER_LIMIT_ERROR,
-        "the user `default` has two clients"
-    );
+    // The user `default` has two clients.
+    assert_user_is_limited(connect_and_call(&proxy, &["SET", "a", "1"]).1);
     assert_eq!(master.request_count("SET"), 0, "a refused request is not executed");
     let counters = proxy.counters();
     assert_eq!((counters.over_user_limit_total, counters.refused_total), (2, 0));
@@ -112,7 +112,7 @@ fn every_request_of_a_refused_client_gets_the_error() {
     ];
     refused.send_pipeline(&setup);
     for _ in setup {
-        assert_eq!(refused.reply(), USER_LIMIT_ERROR);
+        assert_user_is_limited(refused.reply());
     }
     refused.expect_closed();
 }
@@ -124,11 +124,11 @@ fn another_login_takes_a_slot_of_the_new_user_and_frees_the_old_one() {
         proxy_with_client_using(&master, |settings| settings.max_clients_per_user = 1);
     let (mut one, reply) = connect_and_call(&proxy, &["HELLO", "3", "AUTH", "shop", "a-password"]);
     assert!(reply.starts_with('['), "{reply}");
-    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
+    assert_user_is_limited(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1);
     one.call_ok(&["AUTH", "jobs", "a-password"]);
     let (mut two, reply) = connect_and_call(&proxy, &["AUTH", "shop", "a-password"]);
     assert_eq!(reply, "OK");
-    assert_eq!(two.call(&["AUTH", "jobs", "a-password"]), USER_LIMIT_ERROR);
+    assert_user_is_limited(two.call(&["AUTH", "jobs", "a-password"]));
     assert_eq!(one.call(&["PING"]), "PONG");
 }
 
@@ -139,9 +139,9 @@ fn a_moved_session_keeps_its_slot() {
         proxy_with_client_using(&one, |settings| settings.max_clients_per_user = 1);
     let (mut shop, _) = connect_and_call(&proxy, &["AUTH", "shop", "a-password"]);
     proxy.switch_to(2, two.addr);
-    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
+    assert_user_is_limited(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1);
     assert_eq!(shop.call(&["PING"]), "PONG");
-    assert_eq!(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1, USER_LIMIT_ERROR);
+    assert_user_is_limited(connect_and_call(&proxy, &["AUTH", "shop", "a-password"]).1);
 }
 
 /// Waits until the child has used up its descriptors and all of its threads sleep. A thread that

@@ -128,7 +128,7 @@ fn without_any_route_a_reader_is_held_by_the_write_endpoint() {
     let started = Instant::now();
     let endpoints = Endpoints::start_with(set_short_hold_timeout, 1_000);
     let text = read_all(&endpoints.read.client());
-    assert_hold_timed_out(&text, "no master has been known for", started);
+    assert_hold_timed_out(&text, "no_master", started);
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn a_client_held_for_too_long_gets_an_error() {
     // Unread bytes must not turn the close into a reset that overtakes the error.
     client.write_all(&[b'x'; 10_000]).unwrap();
     let text = read_all(&client);
-    assert_hold_timed_out(&text, "no master has been known for", started);
+    assert_hold_timed_out(&text, "no_master", started);
     assert!(text.ends_with(" (redis-hive)\r\n"), "{text}");
     drop(client);
     proxy.wait_for("the client has left", |c| (c.clients, c.held, c.refused_total) == (0, 0, 1));
@@ -215,8 +215,8 @@ fn a_master_that_never_accepts_connections_leads_to_an_error() {
     let proxy = TestProxy::forwarding_with(addr, set_short_hold_timeout);
     let mut client = proxy.client();
     client.write_all(b"PING\r\n").unwrap();
-    let reason = format!("the master {addr} has accepted no connection for");
-    assert_hold_timed_out(&read_all(&client), &reason, started);
+    let text = read_all(&client).replace(&addr.to_string(), "[master]");
+    assert_hold_timed_out(&text, "master_unreachable", started);
 }
 
 /// Every id is reported in order, even if a newer route replaced it before a worker saw it, or if

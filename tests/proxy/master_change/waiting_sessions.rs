@@ -204,7 +204,7 @@ fn the_hold_timeout_applies_only_to_sessions_with_a_request() {
     proxy.settle();
     let sent_at = Instant::now();
     requesting.send(&["PING"]);
-    assert_hold_timed_out(&requesting.reply(), "no master has been known for", started);
+    assert_hold_timed_out(&requesting.reply(), "no_master", started);
     assert!(sent_at.elapsed() >= SHORT_HOLD_TIMEOUT, "the time counts from the request");
     std::thread::sleep(SHORT_HOLD_TIMEOUT);
     idle.expect_silence("an idle session has no timeout");

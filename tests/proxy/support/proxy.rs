@@ -16,6 +16,7 @@ use hive_proxy::{
 use hive_test_support::process::{ChildGuard, raise_open_files, test_exe};
 use hive_test_support::redis_server::unused_address;
 use hive_test_support::settings::{is_shared_mode, proxy_settings};
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -253,9 +254,9 @@ pub const SHORT_HOLD_TIMEOUT: Duration = Duration::from_millis(300);
 /// Asserts that `text` is the error after [`SHORT_HOLD_TIMEOUT`], with this reason and the seconds
 /// that have passed. `started` is a time before the proxy lost its master.
 #[track_caller]
-pub fn assert_hold_timed_out(text: &str, reason: &str, started: Instant) {
-    let rest = text.strip_prefix(&format!("-MASTERDOWN {reason} ")).expect(text);
-    let seconds: f64 = rest.split_once(" s ").and_then(|(it, _)| it.parse().ok()).expect(text);
+pub fn assert_hold_timed_out(text: &str, snapshot: &str, started: Instant) {
+    assert_text(snapshot, text.strip_prefix("-MASTERDOWN ").expect(text));
+    let seconds: f64 = text.split(' ').find_map(|word| word.parse().ok()).expect(text);
     let elapsed = started.elapsed();
     assert!(elapsed >= SHORT_HOLD_TIMEOUT, "{text} after {elapsed:?}");
     // The message rounds to a tenth of a second.
