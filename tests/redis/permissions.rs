@@ -14,6 +14,7 @@ use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis::Value;
@@ -55,7 +56,7 @@ async fn an_error_that_quotes_the_password_is_not_shown() {
     let mut driver = Driver::with_access(addr, login(Some("hive"), "sesame"));
     driver.expect_state(RedisState::Unusable).await;
     let problem = driver.expect_problem(Code::RedisLogin).await;
-    assert!(problem.contains("AUTH failed with an error"), "{problem}");
+    assert_text("login_error_with_password", problem);
     assert!(!format!("{:?}", driver.status()).contains("sesame"), "{:?}", driver.status());
 }
 
@@ -88,7 +89,7 @@ async fn missing_permissions_for_markers_are_reported_with_the_command_that_gran
         let access = login(Some("hive"), PASSWORD);
         let settings = RedisSettings { access, ..redis_settings(server.addr) };
         let reason = check_marker_rights(&settings).await.expect("the user may not publish");
-        let (_, command) = reason.split_once("Run on every Redis: ").expect("a command");
+        let command = &reason[reason.find("ACL SETUSER").expect("a command")..];
         server.query(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(check_marker_rights(&settings).await, None, "{name}: {command}");
     }

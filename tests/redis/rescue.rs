@@ -14,6 +14,7 @@ use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Reconnect, Writer, WriterOptions};
@@ -86,10 +87,8 @@ async fn rescue(driver: &mut Driver, run_id: RunId) {
 }
 
 #[track_caller]
-fn assert_rescue_failed(driver: &Driver, reason: &str) {
-    let warnings = driver.status().warnings;
-    let warning = find(&warnings, Code::RescueFails);
-    assert!(warning.is_some_and(|it| it.contains(reason)), "{reason}: {warnings:?}");
+fn rescue_failure(driver: &Driver) -> String {
+    find(&driver.status().warnings, Code::RescueFails).expect("a warning").to_string()
 }
 
 /// Starts a client that writes until its first error.
@@ -181,7 +180,7 @@ async fn a_save_is_cancelled_after_ten_seconds_without_progress() {
     assert!(ordered_at.elapsed() >= Duration::from_secs(10), "{:?}", ordered_at.elapsed());
     assert!(silent_reports > 1, "the reports stopped during the save");
     wait::until_async("the unfinished file is removed", async || file_names(&dir).is_empty()).await;
-    assert_rescue_failed(&driver, "no byte came");
+    assert_text("rescue_stalled", rescue_failure(&driver));
     server.thaw();
     let detached = driver.order(run_id, RedisOrder::Detach).await;
     assert!(detached.expect("Redis is detached").is_detached());
@@ -195,13 +194,13 @@ async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
     let missing = dir.join("missing/too");
     for (dir, max_bytes, reason) in [
         (&*missing, NO_LIMIT, "No such file"),
-        (&*dir, 20_000, "larger"),
+        (&*dir, 20_000, "--rescue-max-bytes"),
         (disk, NO_LIMIT, "No space"),
     ] {
         let server = master_with_keys(&binary, 300);
         let (mut driver, run_id) = start_driver(&server, dir, max_bytes).await;
         rescue(&mut driver, run_id).await;
-        assert_rescue_failed(&driver, reason);
+        assert!(rescue_failure(&driver).contains(reason), "{}", rescue_failure(&driver));
         assert!(!dir.exists() || file_names(dir).is_empty(), "{reason}: {:?}", file_names(dir));
     }
 }
@@ -220,7 +219,7 @@ async fn a_replica_is_saved_with_and_without_its_link() {
     std::fs::remove_file(dir.join(saved)).expect("the file is removed");
     // Redis is detached now, so it is read key by key, which it must allow.
     rescue(&mut driver, run_id).await;
-    assert_rescue_failed(&driver, "replica-serve-stale-data");
+    assert!(rescue_failure(&driver).contains("replica-serve-stale-data"));
     replica.query(&["CONFIG", "SET", "replica-serve-stale-data", "yes"]);
     rescue(&mut driver, run_id).await;
     assert_eq!(file_names(&dir).len(), 1);

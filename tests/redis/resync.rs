@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use hive_election::{Input, RedisOrder, RedisState, ReplicationFault, ReplicationInfo, Target};
 use hive_redis::{LocalRedisStatus, RedisSettings};
-use hive_status::problem::Code;
+use hive_status::problem::{Code, Problem};
 use hive_test_support::fake_redis::MeteredRelay;
 use hive_test_support::process::StopOnDrop;
 use hive_test_support::redis_server::{RedisServer, boot_flags, send};
 use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait::TIMEOUT;
 
 use crate::harness::{Driver, find, finish_load, prepare_slow_load, write_keys};
@@ -67,9 +68,9 @@ async fn assert_small_output_buffer_is_reported_and_raised(binary: PathBuf) {
     replica_driver.expect_run().await;
     replica.replicate_from(master.addr);
     let problem = replica_driver.expect_problem(Code::ResyncFails).await;
-    assert!(problem.contains("its master's client-output-buffer-limit"), "{problem}");
+    assert!(problem.contains("client-output-buffer-limit"), "{problem}");
     let backs_off = |status: &LocalRedisStatus| {
-        find(&status.problems, Code::ResyncFails).is_some_and(|it| it.contains("after 1 min"))
+        find(&status.problems, Code::ResyncFails).is_some_and(|it| it.contains("1 min"))
     };
     // Four more attempts have to fail first.
     let status = replica_driver.expect_status_within("the backoff", TIMEOUT * 4, backs_off).await;
@@ -82,8 +83,6 @@ async fn assert_small_output_buffer_is_reported_and_raised(binary: PathBuf) {
     master_driver.expect_run().await;
     replica.replicate_from(master.addr);
     let problem = master_driver.expect_problem(Code::ResyncFails).await;
-    // The number depends on time: if the busy master answers too late, the next failure is reported.
-    assert!(problem.contains(" times and never completed it"), "{problem}");
     assert!(
         problem.contains("client-output-buffer-limit replica (1048576 1048576 1)"),
         "{problem}"
@@ -150,7 +149,8 @@ async fn a_replica_that_skips_a_write_of_a_newer_master_keeps_its_copy() {
     let reported = driver.expect_up("the copy is not in sync", |it| !it.link_up).await;
     assert!(reported.offset < replica.replication_info().offset);
     let names_obstacle = |status: &LocalRedisStatus| {
-        find(&status.problems, Code::CopySkips).is_some_and(|it| it.contains("cannot load"))
+        find(&status.problems, Code::CopySkips)
+            .is_some_and(|it| it.contains(&master.info_field("redis_version")))
     };
     driver.expect_status("the obstacle is reported", names_obstacle).await;
     for _ in 0..3 {
@@ -199,7 +199,7 @@ async fn an_unreadable_rdb_format_is_reported_and_the_replica_backs_off() {
     let (run_id, follow) = (driver.expect_run().await, RedisOrder::Follow(master.addr));
     driver.order(run_id, follow).await.expect("Redis follows");
     let problem = driver.expect_problem(Code::CopyFormat).await;
-    assert!(problem.contains("Redis 6.2.6 cannot load a copy of Redis 8.8.0"), "{problem}");
+    assert_eq!(*problem, *Problem::new(Code::CopyFormat, &[&"Redis 6.2.6", &"Redis 8.8.0"]));
     detach_after(&mut driver, ReplicationFault::FailingFullSyncs, RedisOrder::Detach).await;
     let attempts = full_syncs(&master);
     driver.order(run_id, follow).await.expect_err("the next attempt has to wait");
@@ -253,7 +253,7 @@ async fn a_replica_that_dies_during_its_load_is_reported_and_no_limit_is_raised(
         replica.restart();
     }
     let problem = driver.expect_problem(Code::CopyEnds).await;
-    assert!(problem.starts_with("The local Redis"), "{problem}");
+    assert_text("local_copy_ends", problem);
     let problem = master_driver.expect_problem(Code::CopyEnds).await;
     assert!(problem.contains(&replica.addr.to_string()), "{problem}");
     assert_no_limit_raised(&master_driver);

@@ -13,6 +13,7 @@ use hive_test_support::files::SecretMount;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 
 use crate::harness::{Driver, find, is_up, tls_files, tls_server};
@@ -259,7 +260,6 @@ async fn certificates_are_changed_without_closing_a_connection() {
     // A key that does not belong to the certificate changes nothing.
     mount.swap(&[("ca.pem", &new_ca.pem), ("cert.pem", &new.cert), ("key.pem", &old.key)]);
     let problem = expect_access_problems(&driver, &[Code::FileUnusable]).await.remove(0);
-    assert!(problem.starts_with("--redis-key: "), "{problem}");
-    assert!(problem.contains("key.pem does not belong"), "{problem}");
+    assert_text("key_of_another_certificate", problem);
     driver.assert_reachable(server.addr).await;
 }

@@ -9,6 +9,7 @@ use hive_status::problem::Code;
 use hive_test_support::clock::with_stopped_clock;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server, tested_servers};
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait::TIMEOUT;
 
 use crate::harness::{Driver, PAUSE};
@@ -148,15 +149,25 @@ async fn users_and_maxmemory_are_not_copied_and_the_master_reports_the_differenc
     pair.master.query(&["ACL", "SETUSER", "bob", "on", "nopass", "+get"]);
     pair.replica.query(&["ACL", "SETUSER", "eve", "on", "nopass", "+get"]);
     let maxmemory = (Code::SettingsStay, ": maxmemory");
-    let users = (Code::UsersDiffer, "bob is missing there, eve exists only there");
-    pair.expect_problems(&[maxmemory, users]).await;
+    pair.expect_problems(&[maxmemory, (Code::UsersDiffer, "")]).await;
+    let difference = async |pair: &Pair, has_eve| {
+        let is_compared = |status: &LocalRedisStatus| {
+            status.problems.get(1).is_some_and(|it| has_words(it, &["eve"]) == has_eve)
+        };
+        pair.driver
+            .expect_status_within("the users differ", TIMEOUT * 3, is_compared)
+            .await
+            .problems[1]
+            .to_string()
+    };
+    assert_text("users_missing_and_extra", difference(&pair, true).await);
     assert_eq!(pair.replica.config_get("maxmemory"), "0");
     assert!(!format!("{:?}", pair.replica.query(&["ACL", "USERS"])).contains("bob"));
 
-    pair.replica.query(&["ACL", "DELUSER", "eve"]);
     pair.replica.query(&["ACL", "SETUSER", "bob", "on", "nopass", "+set"]);
-    let users = (Code::UsersDiffer, "bob has other rules or passwords there");
-    pair.expect_problems(&[maxmemory, users]).await;
+    pair.replica.query(&["ACL", "DELUSER", "eve"]);
+    assert_text("users_with_other_rules", difference(&pair, false).await);
+    pair.expect_problems(&[maxmemory, (Code::UsersDiffer, "")]).await;
 
     // A replica reports no differences.
     pair.replica.query(&["REPLICAOF", "NO", "ONE"]);

@@ -16,6 +16,7 @@ use hive_test_support::fake_redis::{
 use hive_test_support::redis_server::{RedisServer, unused_address};
 use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::Texts;
 use hive_test_support::wait;
 
 use crate::harness::{
@@ -194,22 +195,22 @@ async fn the_first_error_on_a_connection_decides_the_state_and_the_problem() {
     const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because ...\r\n";
     let (answers, refuses) = (start_canned_server, start_refusing_server);
     // Only the text tells the reasons of `RedisBusy` apart.
-    for (addr, state, code, text) in [
-        (answers(FULL), Busy, RedisFull, "maxclients"),
-        (refuses(FULL), Busy, RedisFull, "maxclients"),
-        (answers(b"-LOADING Redis is loading the dataset\r\n"), Busy, RedisBusy, "loading"),
-        (answers(b"-BUSY Redis is busy running a script.\r\n"), Busy, RedisBusy, "script"),
-        (answers(b"-MASTERDOWN Link with MASTER is down.\r\n"), Busy, RedisBusy, "its master"),
-        (answers(b"-NOAUTH Authentication required.\r\n"), Unusable, RedisLogin, ""),
-        (answers(PROTECTED), Unusable, RedisProtected, ""),
-        (refuses(PROTECTED), Unusable, RedisProtected, ""),
+    let mut texts = Texts::new("first_errors");
+    for (addr, state, code) in [
+        (answers(FULL), Busy, RedisFull),
+        (refuses(FULL), Busy, RedisFull),
+        (answers(b"-LOADING Redis is loading the dataset\r\n"), Busy, RedisBusy),
+        (answers(b"-BUSY Redis is busy running a script.\r\n"), Busy, RedisBusy),
+        (answers(b"-MASTERDOWN Link with MASTER is down.\r\n"), Busy, RedisBusy),
+        (answers(b"-NOAUTH Authentication required.\r\n"), Unusable, RedisLogin),
+        (answers(PROTECTED), Unusable, RedisProtected),
+        (refuses(PROTECTED), Unusable, RedisProtected),
     ] {
         for access in [RedisAccess::none(), login(None, PASSWORD)] {
-            let case = format!("{code:?} {text}, {access:?}");
+            let case = format!("{code:?}, {access:?}");
             let mut driver = Driver::with_access(addr, access);
             assert_eq!(driver.next_state().await, state, "{case}");
-            let problem = driver.expect_problem(code).await;
-            assert!(problem.contains(text), "{case}: {problem}");
+            texts.add(code.entry().id, driver.expect_problem(code).await);
         }
     }
 }

@@ -15,6 +15,7 @@ use hive_test_support::files::{SecretMount, temp_dir};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::find_server;
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::{Texts, has_words};
 use hive_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
@@ -146,20 +147,20 @@ async fn a_failed_handshake_makes_the_server_unusable_and_is_explained() {
     let foreign = mount(&ca.pem, &other_ca.identity(&[]));
     let server = tls_server(&binary, &valid);
     let wrong_name = TlsFiles { server_name: Some("other.test".into()), ..tls_files(&valid) };
-    for (tls, reason) in [
-        (tls_files(&wrong_ca), "signed by no CA"),
-        (wrong_name, "is not for other.test, but for"),
+    let mut texts = Texts::new("failed_handshakes");
+    for (tls, case) in [
+        (tls_files(&wrong_ca), "another CA"),
+        (wrong_name, "another name"),
         // Without a name, the certificate has to list the server's address.
-        (without_name(&valid), "is not for 127."),
-        (TlsFiles { pair: None, ..tls_files(&valid) }, "demands a certificate"),
-        (tls_files(&expired), "refuses the certificate"),
-        (tls_files(&foreign), "refuses the certificate"),
+        (without_name(&valid), "no name"),
+        (TlsFiles { pair: None, ..tls_files(&valid) }, "no client certificate"),
+        (tls_files(&expired), "an expired client certificate"),
+        (tls_files(&foreign), "a foreign client certificate"),
     ] {
         let mut driver = start_driver(&server, tls);
         driver.expect_state(RedisState::Unusable).await;
-        let problem = driver.expect_problem(Code::RedisTls).await;
-        assert!(problem.contains(reason), "{reason}: {problem}");
-        assert_eq!(driver.probe(server.addr).await, RedisState::Unusable, "{reason}");
+        texts.add(case, driver.expect_problem(Code::RedisTls).await);
+        assert_eq!(driver.probe(server.addr).await, RedisState::Unusable, "{case}");
     }
 }
 
@@ -175,15 +176,16 @@ async fn what_a_shared_certificate_lacks_is_named() {
         root.sign(params)
     };
     let leaf = intermediate.identity(&[]);
-    for (files, reason) in [
-        (mount(&intermediate.pem, &leaf), "add the root CA"),
-        (mount(&root.pem, &leaf), "intermediate CA, append it"),
-        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ServerAuth)), "not made for clients"),
-        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ClientAuth)), "not made for servers"),
+    let mut texts = Texts::new("shared_certificates");
+    for (files, case) in [
+        (mount(&intermediate.pem, &leaf), "no root"),
+        (mount(&root.pem, &leaf), "no intermediate"),
+        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ServerAuth)), "only for servers"),
+        (mount(&root.pem, &only_for(ExtendedKeyUsagePurpose::ClientAuth)), "only for clients"),
     ] {
         let server = tls_server(&binary, &files);
         let problem = start_driver(&server, tls_files(&files)).expect_problem(Code::RedisTls).await;
-        assert!(problem.contains(reason), "{reason}: {problem}");
+        texts.add(case, problem);
     }
     let as_advised = mount(&format!("{}{}", intermediate.pem, root.pem), &leaf);
     assert!(!access(tls_files(&as_advised)).ca_lacks_root());
@@ -212,13 +214,14 @@ async fn certificates_without_a_usable_name_are_explained() {
     let Some(binary) = find_server("tls") else { return };
     let authority = CertificateAuthority::new("test CA");
     let client = authority.identity(&[]);
-    for (is_ca, reason) in [(false, "no name (subjectAltName)"), (true, "certificate of a CA")] {
+    let mut texts = Texts::new("certificates_without_name");
+    for is_ca in [false, true] {
         let presented = authority.sign(params_without_san(is_ca));
         let server_files = mount(&authority.pem, &presented);
         let server = tls_server(&binary, &server_files);
         let files = mount(&authority.pem, &client);
         let problem = start_driver(&server, tls_files(&files)).expect_problem(Code::RedisTls).await;
-        assert!(problem.contains(reason), "{problem}");
+        texts.add(format!("is_ca: {is_ca}"), problem);
         let as_advised = mount(&format!("{}{}", authority.pem, presented.cert), &client);
         start_driver(&server, tls_files(&as_advised)).expect_run().await;
     }
@@ -247,7 +250,7 @@ async fn expiring_certificates_are_reported() {
     let (access, now) = (&driver.redis.settings().access, SystemTime::now());
     let problems = access.problems(now);
     assert!(problems.iter().map(|it| it.code).eq([Code::CertificateEnds; 2]), "{problems:?}");
-    assert!(problems[0].contains("--redis-cert expires in 5 days"), "{problems:?}");
+    assert!(has_words(&problems[0], &["--redis-cert", "5"]), "{problems:?}");
     assert!(problems[1].contains(&server.addr.to_string()), "{problems:?}");
 
     let metrics = access.metrics();

@@ -17,6 +17,7 @@ use hive_test_support::process::run_for_stdout;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server, servers_with_volumes};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::{Texts, assert_text};
 use hive_test_support::wait;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -181,7 +182,7 @@ async fn nothing_is_recorded_until_the_rewrite_after_a_full_sync_has_succeeded()
         });
         assert_eq!(node.order(postponed.0).await, postponed.1, "{name}");
         let (_, reason) = node.driver.status().volume.and_then(|it| it.not_recorded).unwrap();
-        assert!(reason.contains("has not rewritten its AOF"), "{name}: {reason}");
+        assert_text("aof_not_rewritten", reason);
         let leave_temp_file =
             |dir: &Path| fs::write(dir.join("temp-appendonly.aof.incr"), "").unwrap();
         assert_eq!(node.restart_after(leave_temp_file).await, Some(record(1)), "{name}");
@@ -292,16 +293,16 @@ async fn a_redis_is_not_used_while_its_record_cannot_be_read() {
     };
     let (mut node, elsewhere) = (Node::recorded(&binary).await, temp_dir());
     let (without_aof, old) = (RedisServer::fenced(&binary), RedisServer::fenced(&old));
-    for (server, dir, expected) in [
-        (&node.server, &*elsewhere, "--data-dir must be the `dir` of this Redis"),
-        (&node.server, &*node.server.dir, "another node uses it"),
-        (&without_aof, &*without_aof.dir, "needs `appendonly yes`"),
-        (&old, &*old.dir, "needs Redis 7.0"),
+    let mut texts = Texts::new("unusable_volumes");
+    for (server, dir, case) in [
+        (&node.server, &*elsewhere, "another directory"),
+        (&node.server, &*node.server.dir, "a second sidecar"),
+        (&without_aof, &*without_aof.dir, "no AOF"),
+        (&old, &*old.dir, "an old server"),
     ] {
         let mut driver = driver_for(server, dir);
         driver.expect_state(RedisState::Unusable).await;
-        let problem = driver.expect_problem(Code::RedisUnusable).await;
-        assert!(problem.contains(expected), "{problem}");
+        texts.add(case, driver.expect_problem(Code::RedisUnusable).await);
     }
     assert_eq!(fs::read_dir(&elsewhere).unwrap().count(), 0);
 

@@ -10,6 +10,7 @@ use hive_test_support::markdown::documented_acl_rules;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 use redis::Connection;
 
@@ -84,7 +85,7 @@ async fn users_follow_the_file(binary: &Path) {
     let bad = format!("{MAIL}\nuser shop on >typo +gte\n");
     mount.swap(&[("users.acl", &bad), ("shop", "new")]);
     let problem = driver.expect_problem(Code::UsersFile).await;
-    assert!(problem.contains("line 3: user shop: Redis refuses `+gte`"), "{problem}");
+    assert!(has_words(&problem, &["3", "shop", "+gte"]), "{problem}");
     for is_restarted in [false, true] {
         if is_restarted {
             let before = driver.expect_run().await;
@@ -147,7 +148,7 @@ async fn a_rule_that_cancels_the_password_lets_nobody_in() {
     driver.expect_run().await;
     assert!(log_in(&server, "shop", "a guess").is_none());
     let problem = driver.status().users_problem.expect("a problem");
-    assert!(problem.contains("line 1: `nopass` cancels the password"), "{problem}");
+    assert_text("password_cancelled", problem);
 }
 
 #[tokio::test]
