@@ -70,6 +70,15 @@ pub fn template(helm: &Path, chart: &Path, args: &[&str], values: &str) -> Resul
     entry.get_or_init(render).clone()
 }
 
+/// The message with which a template has refused, without what Helm prints around it.
+#[track_caller]
+pub fn refusal(result: Result<String, String>) -> String {
+    let Err(output) = result else { panic!("the chart renders") };
+    let (_, error) = output.split_once("execution error at (").expect(&output);
+    let (_, message) = error.split_once("):").expect(&output);
+    message.split("\nUse --debug").next().unwrap_or_default().trim().to_owned()
+}
+
 /// Renders the chart, or returns Helm's error.
 pub fn try_render_chart(helm: &Path, values: &str, kube_version: &str) -> Result<String, String> {
     try_render_release([RELEASE, "default"], helm, values, kube_version)

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use hive_test_support::markdown::code_blocks;
+use hive_test_support::snapshots::{Texts, assert_text};
 use serde_json::{Value, json};
 
 use super::api_server::{existing_object, render_chart_beside};
@@ -12,7 +13,7 @@ use super::cluster_chart::assert_refused;
 use crate::checkout::read_file;
 use crate::helm::{
     AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, cluster_chart_dir, helm_binaries,
-    newest_helm, template,
+    newest_helm, refusal, template,
 };
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
 
@@ -85,7 +86,7 @@ fn no_password_is_generated_while_a_pod_runs_with_the_deleted_one() {
         let pod = json!({"spec": {"volumes": volumes}, "status": {"phase": phase}});
         upgrade_beside(&helm, &chart_dir(), &existing_object("pods", "one", pod).unwrap())
     };
-    assert_refused(upgrade("mine", "Running"), "the pod one still runs");
+    assert_text("secret_in_use", refusal(upgrade("mine", "Running")));
     for (secret, phase) in [("mine", "Pending"), ("other", "Running")] {
         assert!(secret_in(&upgrade(secret, phase).unwrap()).is_some(), "{secret}, {phase}");
     }
@@ -99,16 +100,13 @@ fn generate_is_refused_without_kubernetes_and_beside_another_source() {
     let render = |chart: &Path, auth| {
         template(&helm, chart, &args, &format!("auth: {{generate: true, {auth}}}"))
     };
+    let mut texts = Texts::new("generated_secret_refusals");
     for chart in charts() {
-        for (auth, reason) in [
-            ("", "create the Secret yourself"),
-            ("existingSecret: own", "you provide the Secret"),
-            ("redisPassword: a, hiveSecret: 0123456789abcdef", "already give the contents"),
-        ] {
-            assert_refused(render(&chart, auth), reason);
+        for auth in ["", "existingSecret: own", "redisPassword: a, hiveSecret: 0123456789abcdef"] {
+            texts.add(format!("generate: true, {auth}"), refusal(render(&chart, auth)));
         }
     }
-    assert_refused(render(&chart_dir(), "enabled: false"), "auth.enabled is false");
+    texts.add("enabled: false", refusal(render(&chart_dir(), "enabled: false")));
 }
 
 #[test]
@@ -116,6 +114,7 @@ fn volumes_of_another_release_are_refused_unless_they_are_in_use_already() {
     let Some(helm) = newest_helm() else { return };
     // Both releases get the first 44 characters of their names.
     let name = "a".repeat(44);
+    let mut texts = Texts::new("volumes_of_another_release");
     for (chart, set, values) in [
         (chart_dir(), name.clone(), "mode: persistent"),
         (cluster_chart_dir(), format!("{name}-2"), "persistence: {enabled: true}"),
@@ -135,9 +134,8 @@ fn volumes_of_another_release_are_refused_unless_they_are_in_use_already() {
             let existing = running.into_iter().chain([claim]).collect();
             render_chart_beside(&helm, &chart, existing, &values, None)
         };
-        let reason = format!("data-{set}-1 belong to the release one,");
-        assert_refused(render(Some("one"), None), &reason);
-        assert_refused(render(Some("one"), Some(1)), &reason);
+        texts.add("no pods", refusal(render(Some("one"), None)));
+        texts.add("one pod", refusal(render(Some("one"), Some(1))));
         render(Some("one"), Some(2)).unwrap();
         render(Some(RELEASE), None).unwrap();
         // A claim that was made by hand, for example from a snapshot, has no label.

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use hive_test_support::process::combined_output;
+use hive_test_support::snapshots::Texts;
 use serde_json::{Value, json};
 
 use super::monitoring::alerts::run_rule_tests;
 use super::schemas::{KUBE_VERSIONS, validate};
-use crate::helm::{KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template};
+use crate::helm::{KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, refusal, template};
 use crate::objects::{as_slice, containers, of_kind, parse_yaml, workloads};
 
 const VALUES: &str = "
@@ -144,17 +145,18 @@ fn each_release_has_a_folder_of_its_own() {
 #[test]
 fn values_that_cannot_work_are_refused() {
     let (hive, cluster) = (chart_dir(), cluster_chart_dir());
-    for (chart, set, expected) in [
-        (&hive, "@endpoint=", "set endpoint, bucket"),
-        (&hive, "@prefix=a/..", "prefix"),
-        (&hive, "auth.enabled=false", "set auth.enabled"),
-        (&hive, "backup.restore=true,backup.volume.emptyDir.medium=Memory", "only one source"),
-        (&hive, "redis.resources.limits.memory=8Gi,persistence.size=99Gi", "downloaded backup"),
-        (&cluster, "persistence.enabled=false", "only onto new volumes"),
-        (&cluster, "@restoreFrom=shop/old", "name one backup"),
+    let Some(result) = render(&hive, "app", "@prefix=a/..") else { return };
+    assert!(result.is_err_and(|error| error.contains("prefix")));
+    let mut texts = Texts::new("object_storage_refusals");
+    for (chart, set) in [
+        (&hive, "@endpoint="),
+        (&hive, "auth.enabled=false"),
+        (&hive, "backup.restore=true,backup.volume.emptyDir.medium=Memory"),
+        (&hive, "redis.resources.limits.memory=8Gi,persistence.size=99Gi"),
+        (&cluster, "persistence.enabled=false"),
+        (&cluster, "@restoreFrom=shop/old"),
     ] {
         let Some(result) = render(chart, "app", set) else { return };
-        let error = result.err().unwrap_or_default();
-        assert!(error.contains(expected), "{set}: {error}");
+        texts.add(set, refusal(result));
     }
 }

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use hive_test_support::files::{repo_root, temp_dir, write_script};
 use hive_test_support::process::{combined_output, run_command};
+use hive_test_support::snapshots::Texts;
 
 use super::path_with;
 
@@ -76,16 +77,17 @@ fn only_pods_that_lack_a_volume_are_deleted_lowest_first() {
 #[test]
 fn a_refusal_or_a_failed_command_leaves_the_hive_as_it_was() {
     let restored = "delete statefulset/hive, create --filename";
-    for (setup, command, expected_code, expected_calls, message) in [
-        ("touch statefulset down", SWITCH_ON, 75, "", "all members in sync"),
-        ("touch statefulset hive-1", SWITCH_ON, 65, "", "persistentvolumeclaim/data-hive-1"),
-        (SWITCH_OFF, "helm upgrade --wait", 64, "", "leave out --wait"),
-        (SWITCH_OFF, "exit 3", 3, restored, ""),
-        (SWITCH_OFF, "true", 65, restored, "has not created"),
+    let mut texts = Texts::new("change_volumes");
+    for (setup, command, expected_code, expected_calls) in [
+        ("touch statefulset down", SWITCH_ON, 75, ""),
+        ("touch statefulset hive-1", SWITCH_ON, 65, ""),
+        (SWITCH_OFF, "helm upgrade --wait", 64, ""),
+        (SWITCH_OFF, "exit 3", 3, restored),
+        (SWITCH_OFF, "true", 65, restored),
     ] {
         let (code, calls, output) = change_volumes(setup, command);
         assert_eq!((code, &*calls), (Some(expected_code), expected_calls), "{output}");
-        assert!(output.contains(message), "{output}");
+        texts.add(format!("{setup}; {command}"), output);
     }
 }
 

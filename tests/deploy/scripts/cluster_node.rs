@@ -15,6 +15,7 @@ use hive_test_support::promql::{CLUSTER_DASHBOARD, parse_references, queries_of}
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::releases::stored_by;
 use hive_test_support::servers::find_server;
+use hive_test_support::snapshots::{Texts, assert_text};
 use hive_test_support::{http, wait};
 
 use super::start_redis::{
@@ -60,13 +61,13 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[track_caller]
-fn assert_refused_unchanged(container: &FakeContainer, command: &mut Command, expected: &str) {
+fn refusal_without_change(container: &FakeContainer, command: &mut Command) -> String {
     let before = files(&container.dir.join("data"));
     let output = command.output().expect("a shell");
     let message = combined_output(&output);
-    assert!(output.status.code() == Some(64) && message.contains(expected), "{message}");
-    assert_eq!(message.lines().count(), 1, "{message}");
+    assert_eq!((output.status.code(), message.lines().count()), (Some(64), 1), "{message}");
     assert!(files(&container.dir.join("data")) == before, "{message}");
+    message
 }
 
 #[test]
@@ -142,22 +143,25 @@ fn the_exporter_reports_what_the_dashboard_shows_and_cannot_change_the_cluster()
 /// A hive refuses each of these. The released script started a cluster with them.
 #[test]
 fn an_update_stops_no_running_cluster() {
-    for (file, contents, warning) in [
-        ("conf/redis.conf", "include /etc/other.conf", "includes /etc/other.conf"),
-        ("conf/redis.conf", "user default on >x ~* &* +@all", "has the user default"),
-        ("conf/redis.conf", "user default on >x ~app:* +@all", "Redis skips the transactions"),
-        ("conf/redis.conf", "appendfsync no", "overridden: appendfsync"),
-        ("data/dump.rdb", "REDIS0011", "dump.rdb is not loaded"),
+    let mut texts = Texts::new("start_cluster_warnings");
+    for (file, contents) in [
+        ("conf/redis.conf", "include /etc/other.conf"),
+        ("conf/redis.conf", "user default on >x ~* &* +@all"),
+        ("conf/redis.conf", "user default on >x ~app:* +@all"),
+        ("conf/redis.conf", "appendfsync no"),
+        ("data/dump.rdb", "REDIS0011"),
     ] {
         let container = stored_node();
         container.write(file, contents);
         let (messages, config) = run_with(&container, "REDIS_MODULES", "");
-        assert!(messages.contains(warning) && config.contains("cluster-enabled yes"), "{messages}");
+        assert!(config.contains("cluster-enabled yes"), "{messages}");
+        texts.add(contents, messages);
     }
     let container = stored_node();
     container.write("conf/a.conf", "bind 127.0.0.1");
     let (messages, config) = run_with(&container, "REDIS_PASSWORD_FILE", "");
-    assert!(messages.contains("no other node could") && config.contains("cluster-enabled yes"));
+    assert!(config.contains("cluster-enabled yes"), "{messages}");
+    texts.add("bind 127.0.0.1", messages);
     assert!(!config.contains("bind *"), "without a password, Redis would accept any client");
 }
 
@@ -207,36 +211,33 @@ fn the_files_of_a_cluster_keep_their_order_and_an_included_file_its_effect() {
 #[test]
 fn bad_and_foreign_files_get_one_error_and_stay() {
     let container = stored_node();
-    let refused = |name: &str, value: &str, expected: &str| {
-        assert_refused_unchanged(&container, container.command().env(name, value), expected);
+    let mut texts = Texts::new("start_cluster_volumes");
+    let mut refused = |case: &str, command: &mut Command| {
+        texts.add(case, refusal_without_change(&container, command));
     };
-    refused("HIVE_SHARD", "", "HIVE_SHARD is ''");
-    refused("HIVE_SHARD", "1", "belongs to shard 0");
+    refused("an empty shard", container.command().env("HIVE_SHARD", ""));
+    refused("another shard", container.command().env("HIVE_SHARD", "1"));
     let mut of_hive = container.command();
-    assert_refused_unchanged(
-        &container,
-        of_hive.env_remove("HIVE_SHARD"),
-        "belongs to a node of a",
-    );
-    assert_refused_unchanged(&container, of_hive.env("HIVE_SHARDS", "3"), "but HIVE_SHARD is not");
+    refused("a node of a hive", of_hive.env_remove("HIVE_SHARD"));
+    refused("only HIVE_SHARDS", of_hive.env("HIVE_SHARDS", "3"));
     assert!(!container.dir.join(NOTES).exists(), "the volume of another node gets no note");
     let whole = text(&container, NODES);
     let without_epochs = &whole[..whole.find("vars").expect("the last line")];
     for damaged in [without_epochs, &whole.repeat(2), &whole.replace("8192-", "x")] {
         container.write(NODES, damaged);
-        refused("REDIS_MODULES", "", "nodes.conf is damaged");
+        refused("a damaged table", &mut container.command());
         assert!(text(&container, NOTES).starts_with("failed "));
     }
     container.write(NODES, &whole);
     fs::remove_file(container.dir.join("data/appendonlydir/appendonly.aof.manifest")).unwrap();
-    refused("REDIS_MODULES", "", "manifest is missing");
+    refused("no manifest", &mut container.command());
     // The volume of a hive, also with another `appenddirname`.
     fs::remove_file(container.dir.join(NODES)).expect("a file");
     container.write(RECORD, "of a hive");
     container.write("data/appendonlydir/appendonly.aof.manifest", "x");
-    refused("REDIS_MODULES", "", "has data but no nodes.conf");
+    refused("a hive's volume", &mut container.command());
     fs::rename(container.dir.join("data/appendonlydir"), container.dir.join("data/aof")).unwrap();
-    refused("REDIS_MODULES", "", "has data but no nodes.conf");
+    refused("a hive's volume with appenddirname", &mut container.command());
 }
 
 #[test]
@@ -312,23 +313,23 @@ fn a_node_announces_its_name_and_port_but_still_prefers_addresses() {
 #[test]
 fn a_name_or_a_port_that_cannot_work_gets_one_error() {
     let container = echo_node();
-    let refused = |variables: &[(&str, &str)], expected: &str| {
-        let mut command = container.command();
-        assert_refused_unchanged(&container, command.envs(variables.iter().copied()), expected);
+    let mut texts = Texts::new("start_cluster_names");
+    let mut refused = |variables: &[(&str, &str)]| {
+        let text = refusal_without_change(&container, container.command().envs(variables.to_vec()));
+        texts.add(format!("{variables:?}"), text);
     };
-    refused(&[(HOSTNAME.0, "$(POD).example.com")], "HIVE_ANNOUNCE_HOSTNAME is '$(POD)");
-    refused(&[("REDIS_ANNOUNCE_PORT", "30010")], "set HIVE_ANNOUNCE_HOSTNAME");
+    refused(&[(HOSTNAME.0, "$(POD).example.com")]);
+    refused(&[("REDIS_ANNOUNCE_PORT", "30010")]);
     for port in ["0", "65536", "3001x"] {
-        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", port)], "give the number of a port");
+        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", port)]);
     }
     for version in ["Redis server v=8.8.0", "Redis server v=9.0.0", "Valkey server v=8.1.4"] {
         install_script(&container, "bin/redis-server", &format!("echo '{version} sha=0:0'"));
-        let expected = format!("needs Valkey 9 or later, and this is {version}: remove");
-        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", "65535")], &expected);
+        refused(&[HOSTNAME, ("REDIS_ANNOUNCE_PORT", "65535")]);
     }
     for line in ["cluster-announce-client-ipv4 192.0.2.1", "\"Cluster-Announce-Client-IPv6\" ::1"] {
         container.write("conf/redis.conf", line);
-        refused(&[], "with which the cluster never forms");
+        refused(&[]);
     }
 }
 
@@ -406,9 +407,9 @@ pub(super) fn assert_restores_are_repeated(server: &str) {
     };
     let newer = [b"REDIS0099", &good[9..]].concat();
     for (backup, cause) in [
-        (&good[..good.len() - 15], "use a complete file"),
+        (&good[..good.len() - 15], "Unexpected EOF"),
         (&newer, "RDB format version 99"),
-        (&two_databases, "keys outside of database 0"),
+        (&two_databases, "database 0"),
     ] {
         container.start_command(restoring(&container, backup));
         container.await_log(cause);
@@ -417,7 +418,10 @@ pub(super) fn assert_restores_are_repeated(server: &str) {
         assert_eq!(status.code(), Some(64), "{server}");
         assert!(note.starts_with("failed ") && note.contains(cause), "{server}: {note}");
     }
-    assert_refused_unchanged(&container, &mut restoring(&container, b"text"), "is no RDB file");
+    assert_text(
+        "start_backup_no_rdb",
+        refusal_without_change(&container, &mut restoring(&container, b"text")),
+    );
     // Once the node has slots, it keeps its data whatever the variable names.
     for backup in [&good, &two_databases] {
         container.start_command(restoring(&container, backup));

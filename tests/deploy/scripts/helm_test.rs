@@ -11,6 +11,7 @@ use hive_test_support::prerequisites::has_program;
 use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server};
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 
 use crate::helm::{chart_dir, chart_file};
@@ -45,10 +46,7 @@ fn the_script_writes_and_reads() {
         let Some(output) = run_test_script(&server, &file) else { return };
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        assert!(
-            printed.contains("written through") && printed.contains("read through"),
-            "{printed}"
-        );
+        assert_text("helm_test", printed);
     }
 }
 
@@ -105,7 +103,7 @@ fn the_script_follows_redirects_and_fails_if_one_shard_is_down() {
         .env("SHARDS", "2");
     script.env("WRITE_AT", format!("{}:6379", cluster.ip(1)));
     let output = combined_output(&run_command(&mut script, b""));
-    assert!(output.starts_with("written and read in 2 shards"), "{output}");
+    assert_text("helm_test_of_a_cluster", output);
     cluster.nodes[1].kill(NodePart::Both);
     let output = run_command(script.env("TRIES", "1"), b"");
     assert!(!output.status.success(), "{}", combined_output(&output));

@@ -63,7 +63,7 @@ fn run_hook(client: &str, values: &str, nodes: &[String]) -> Option<(bool, Strin
 
 fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool> {
     let (is_allowed, text) = run_hook(client, values, nodes)?;
-    assert_eq!(text.contains("would have no leader"), !is_allowed, "{text}");
+    assert_eq!(text.contains("#undo-a-change-of-the-members"), !is_allowed, "{text}");
     Some(is_allowed)
 }
 

@@ -16,6 +16,7 @@ use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{ChildGuard, run_for_stdout, send_signal};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
 use hive_test_support::servers::{find_redis, find_server, servers_with_volumes, tested_servers};
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 use hive_test_support::wait;
 use secrecy::ExposeSecret as _;
 
@@ -201,11 +202,11 @@ pub(super) fn effective_config(container: &FakeContainer) -> Vec<String> {
 
 /// The script must exit with 64 (bad usage) and print `expected`.
 #[track_caller]
-fn assert_refused(container: &FakeContainer, expected: &str) {
+fn refusal(container: &FakeContainer) -> String {
     let output = container.run_to_exit();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(64), "{stderr}");
-    assert!(stderr.contains(expected), "{stderr}");
+    stderr.into_owned()
 }
 
 const NEXT_PASSWORD: &str = "the-one-after";
@@ -344,19 +345,20 @@ fn without_a_password_file_others_may_connect() {
 #[test]
 fn what_cannot_work_is_refused_with_the_reason() {
     let server = Some((Path::new("/bin/false"), "redis-server"));
-    for (prepare, expected) in [
-        ("rename-command CONFIG \"\"", "renames config"),
-        ("  Rename-Command \"replicaof\" x", "renames replicaof"),
-        ("maxmemory 1gb\nrename-command client hidden", "renames client"),
-        ("\"rename-command\" CONFIG \"\"", "renames config"),
-        ("'Rename-Command' 'Script' x\r\n", "renames script"),
-        ("maxmemory 1gb\ninclude \"/etc/other.conf\"", "includes /etc/other.conf"),
+    let mut texts = Texts::new("start_refusals");
+    for prepare in [
+        "rename-command CONFIG \"\"",
+        "  Rename-Command \"replicaof\" x",
+        "maxmemory 1gb\nrename-command client hidden",
+        "\"rename-command\" CONFIG \"\"",
+        "'Rename-Command' 'Script' x\r\n",
+        "maxmemory 1gb\ninclude \"/etc/other.conf\"",
     ] {
         let container = FakeContainer::new(server);
         container.write("conf/redis.conf", prepare);
-        assert_refused(&container, expected);
+        texts.add(prepare.escape_debug(), refusal(&container));
     }
-    assert_refused(&FakeContainer::new(None), "neither redis-server nor valkey-server");
+    texts.add("no server", refusal(&FakeContainer::new(None)));
 }
 
 #[test]
@@ -476,15 +478,15 @@ fn without_a_password_a_bind_to_loopback_is_refused() {
     let output = container.command().env_remove("REDIS_PASSWORD_FILE").output().expect("a shell");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(64), "{stderr}");
-    assert!(stderr.contains("has 'bind 127.0.0.1 -::1', so no other node could"), "{stderr}");
+    assert_text("start_bind", stderr);
 }
 
 #[test]
 fn an_acl_file_must_define_the_default_user_and_the_sidecars_user() {
     let app = "user app on >of-the-app ~* +@all\n";
-    for (username, users, refusal) in [
-        ("", app.to_owned(), Some("no rule for the user default")),
-        ("hive", format!("{app}user default off\n"), Some("no rule for the user hive")),
+    for (username, users, snapshot) in [
+        ("", app.to_owned(), Some("start_acl_lacks_default")),
+        ("hive", format!("{app}user default off\n"), Some("start_acl_lacks_hive")),
         ("hive", format!("user default off\n{app}user hive on >x +@all"), None),
         ("", "user default on >x ~* &* +@all".to_owned(), None),
     ] {
@@ -493,8 +495,8 @@ fn an_acl_file_must_define_the_default_user_and_the_sidecars_user() {
         container.write("data/users.acl", &users);
         for path in [container.dir.join("data/users.acl").as_path(), Path::new("users.acl")] {
             container.write("conf/users.conf", &format!("aclfile '{}'", path.display()));
-            match refusal {
-                Some(expected) => assert_refused(&container, expected),
+            match snapshot {
+                Some(name) => assert_text(name, refusal(&container)),
                 None => drop(effective_config(&container)),
             }
         }
@@ -641,7 +643,7 @@ fn the_script_refuses_utf_16_and_says_what_to_do() {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
             let stderr = script_passwords(Mode::Hive, &file).expect_err("UTF-16 is refused");
-            assert!(stderr.contains("save it as UTF-8"), "{text:?}: {stderr}");
+            assert_text("start_utf_16", stderr);
         }
     }
 }
@@ -793,14 +795,14 @@ fn beside_an_acl_file_no_user_is_made() {
 
 #[test]
 fn the_settings_must_not_define_the_sidecars_user() {
-    for (username, setting, expected) in [
-        ("", "user default on nopass ~* +@all", "has the user default"),
-        ("Hive", "\"user\" 'Hive' on nopass", "has the user Hive"),
-    ] {
+    let mut texts = Texts::new("start_own_user");
+    for (username, setting) in
+        [("", "user default on nopass ~* +@all"), ("Hive", "\"user\" 'Hive' on nopass")]
+    {
         let mut container = FakeContainer::new(Some((Path::new("/bin/false"), "redis-server")));
         container.username = username;
         container.write("conf/redis.conf", setting);
-        assert_refused(&container, expected);
+        texts.add(setting, refusal(&container));
     }
 }
 
@@ -870,6 +872,17 @@ impl FakeContainer {
     pub fn await_log(&self, expected: &str) {
         wait::until(expected, || String::from_utf8_lossy(&self.read("log")).contains(expected));
     }
+
+    /// Waits for a line of the script that names `subject`, and compares it with a snapshot.
+    fn assert_warns(&self, subject: &str, snapshot: &str) {
+        let line = wait::until(snapshot, || {
+            let log = String::from_utf8_lossy(&self.read("log")).into_owned();
+            log.lines()
+                .find(|it| it.starts_with("start-redis") && it.contains(subject))
+                .map(str::to_owned)
+        });
+        assert_text(snapshot, line);
+    }
 }
 
 #[test]
@@ -886,7 +899,7 @@ fn with_a_volume_the_data_returns_even_if_the_aof_ends_in_zeros() {
         for (half_command, zeros) in [(&b""[..], 1), (b"*3\r\n$3\r\nSE", 70_001)] {
             container.dir.write(INCR_FILE, [&whole, half_command, &vec![0; zeros]].concat());
             container.start_as_master();
-            container.await_log(&format!("ends in {zeros} zeros"));
+            container.assert_warns(&format!(" {zeros} "), &format!("start_{zeros}_zeros"));
             assert_eq!(container.get("key").as_deref(), Some("a\0\0"), "{name}");
             assert_eq!(container.read(INCR_FILE), whole, "{name}");
             container.child = None;
@@ -903,7 +916,7 @@ fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
         let dump = std::fs::read(old.dir.join("dump.rdb")).expect("a file");
         let Some(mut container) = FakeContainer::with_volume(name) else { continue };
         container.dir.write("data/redis.rdb", &dump);
-        assert_refused(&container, "redis.rdb: rename that file to dump.rdb");
+        assert_text("start_other_rdb_name", refusal(&container));
         let [from, to] = ["data/redis.rdb", "data/dump.rdb"].map(|file| container.dir.join(file));
         std::fs::rename(from, to).expect("the file is still there");
         container.start_as_master();
@@ -912,7 +925,7 @@ fn a_lone_dump_becomes_the_aof_and_a_dump_beside_an_aof_is_kept() {
         container.child = None;
         container.dir.write("data/dump.rdb", &dump);
         container.start_as_master();
-        container.await_log("dump.rdb is not loaded");
+        container.assert_warns("`redis-hive restore`", "start_dump_ignored");
         assert_eq!(container.get("key").as_deref(), Some("new"), "{name}");
         container.query(&[PASSWORD], &["SAVE"]).expect("a file is written");
         assert_eq!(container.read("data/dump.rdb"), dump, "{name}");
@@ -932,16 +945,20 @@ fn a_damaged_aof_stays_as_it_is() {
         let damaged = [b"damage", &container.read(INCR_FILE)[..]].concat();
         container.dir.write(INCR_FILE, &damaged);
         container.start();
-        container.await_log("cannot load its AOF: Bad file format");
+        wait::until("the script logs the reason", || {
+            let log = String::from_utf8_lossy(&container.read("log")).into_owned();
+            log.lines().any(|it| it.starts_with("start-redis") && it.contains("Bad file format"))
+        });
         container.await_log("appendonly.aof.1.incr.aof");
         wait::until("the sidecar can read the reason", || {
             let notes = std::fs::read_to_string(container.dir.join("data/start-redis.notes"));
-            notes.is_ok_and(|it| it.starts_with("failed it cannot load its AOF: Bad file format"))
+            notes.is_ok_and(|it| it.starts_with("failed ") && it.contains("Bad file format"))
         });
         container.assert_ends_on_sigterm();
         container.child = None;
         std::fs::remove_file(container.dir.join(MANIFEST)).expect("the file exists");
-        assert_refused(&container, "appendonly.aof.manifest is missing");
+        let kind = if container.mode == Mode::Hive { "hive" } else { "cluster" };
+        assert_text(&format!("start_{kind}_without_manifest"), refusal(&container));
         assert_eq!(container.read(INCR_FILE), damaged);
     }
 }
@@ -953,7 +970,7 @@ fn a_second_redis_waits_for_the_volume() {
     container.start_as_master();
     let first = container.child.take();
     container.start();
-    container.await_log("another Redis uses");
+    container.assert_warns("/data", "start_volume_locked");
     container.query(&[PASSWORD], &["SET", "key", "last"]).expect("a write");
     drop(first);
     wait::until("Redis is promoted", || container.query(&[PASSWORD], &["REPLICAOF", "NO", "ONE"]));
@@ -968,7 +985,7 @@ fn a_script_that_waits_for_the_volume_ends_on_sigterm() {
         let lock = std::fs::File::create(container.dir.join("data/redis.lock")).expect("a file");
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("the lock");
         container.start();
-        container.await_log("another Redis uses");
+        container.assert_warns("/data", "start_volume_locked");
         container.assert_ends_on_sigterm();
     }
 }
@@ -978,13 +995,14 @@ fn wrong_settings_for_a_volume_are_refused_and_an_ignored_aof_is_reported() {
     let mut container = config_echo_container();
     container.write("conf/redis.conf", "appendonly yes\nappendfsync no\n");
     let stderr = String::from_utf8(container.run_to_exit().stderr).expect("text");
-    assert!(stderr.contains("'appendonly yes', which is switched off"), "{stderr}");
+    let mut texts = Texts::new("start_volume_settings");
+    texts.add("appendonly without a volume", stderr);
     container.persistence = "aof";
-    assert_refused(&container, "appendfsync is 'no'");
+    texts.add("appendfsync no", refusal(&container));
     container.persistence = "yes";
-    assert_refused(&container, "set it to off or aof");
+    texts.add("persistence yes", refusal(&container));
     let Some(old) = FakeContainer::with_volume("redis-6.2") else { return };
-    assert_refused(&old, "needs Redis 7.0");
+    assert_text("start_volume_of_redis_6", refusal(&old));
 }
 
 /// The messages of a [`config_echo_container`] with this variable, and its configuration.
@@ -1003,12 +1021,13 @@ fn always_wins_and_every_overridden_setting_is_named() {
     container.write("conf/redis.conf", settings);
     let (messages, config) = run_with(&container, "REDIS_APPENDFSYNC", "everysec");
     assert!(!config.contains("appendfsync everysec"), "{config}");
-    assert!(messages.contains("always counts") && !messages.contains("hidden"), "{messages}");
-    let overridden = "overridden: no-appendfsync-on-rewrite, replicaof, save, dir, requirepass.";
-    assert!(messages.contains(overridden), "{messages}");
+    assert!(!messages.contains("hidden"), "{messages}");
+    let mut texts = Texts::new("start_overridden_settings");
+    texts.add("everysec in the variable", messages);
     container.write("conf/redis.conf", "appendfsync everysec\n");
     let (messages, config) = run_with(&container, "REDIS_APPENDFSYNC", "always");
-    assert!(config.contains("appendfsync always") && messages.contains("overridden: appendfsync."));
+    assert!(config.contains("appendfsync always"), "{config}");
+    texts.add("always in the variable", messages);
 }
 
 #[test]
@@ -1038,13 +1057,14 @@ fn a_default_user_that_cannot_replay_is_refused_on_a_new_volume_and_reported_on_
             }
             let other = if in_acl_file { "user hive on >x" } else { "# The users." };
             container.write(file, &format!("{other}\nuser default {rule}\n"));
-            let cure = format!("end line 2 of {} with", container.dir.join(file).display());
+            let path = container.dir.join(file).display().to_string();
+            let has_cure = |text: &str| has_words(text, &["2", &path, "+@all"]);
             if is_denied {
-                assert_refused(&container, &cure);
+                assert!(has_cure(&refusal(&container)), "{rule}");
             }
             container.write("data/redis-hive.record", "x");
             let (messages, config) = run_with(&container, "REDIS_MODULES", "");
-            assert_eq!(messages.contains(&cure), is_denied, "{rule}: {messages}");
+            assert_eq!(has_cure(&messages), is_denied, "{rule}: {messages}");
             assert_eq!(config.contains("auto-aof-rewrite-min-size"), is_denied, "{rule}: {config}");
             assert_eq!(config.contains("(~* &* +@all)"), rule == "off" && !in_acl_file, "{config}");
         }
@@ -1078,7 +1098,7 @@ fn nothing_is_changed_while_a_data_file_cannot_be_read() {
             std::fs::set_permissions(data.join(unreadable), permissions(0o700))
                 .expect("the same file");
             let stderr = String::from_utf8_lossy(&output.stderr);
-            assert!(stderr.contains(&format!("{unreadable} cannot be read")), "{stderr}");
+            assert_text("start_unreadable", stderr.replace(unreadable, "[file]"));
             assert_eq!(std::fs::read_dir(data).expect("a folder").count(), 3, "{unreadable}");
         }
     }
@@ -1121,7 +1141,7 @@ fn a_line_end_after_the_value_of_a_variable_is_dropped() {
             assert_eq!(run(end), plain, "{end:?}");
         }
         let stderr = String::from_utf8(run("\rmore").stderr).expect("text");
-        assert!(stderr.contains("REDIS_CONF_DIR has a line end in its value"), "{stderr}");
+        assert_text("start_line_end", stderr);
     }
 }
 

@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 
 use hive_test_support::files::{repo_root, temp_dir, write_script};
 use hive_test_support::process::run_command;
+use hive_test_support::snapshots::assert_text;
 
 use super::path_with;
 use crate::helm::{KUBE_VERSION, newest_helm, render_chart};
@@ -61,8 +62,7 @@ fn no_pod_is_added_while_argo_cd_restores_the_deployment() {
         !output.status.success() && !kubectl_calls.contains("scale statefulset"),
         "{kubectl_calls}"
     );
-    let reason = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(reason.contains("automatic sync"), "{reason}");
+    assert_text("to_statefulset_beside_argo_cd", String::from_utf8_lossy(&output.stderr));
 }
 
 /// The moved pods start with the Deployment's settings. `helm upgrade` only replaces them if it has a

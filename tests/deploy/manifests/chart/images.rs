@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use hive_test_support::files::repo_root;
 use hive_test_support::servers::server_names;
+use hive_test_support::snapshots::Texts;
 
 use crate::checkout::tracked_files;
 use crate::helm::{
-    KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, template, try_render_chart,
+    KUBE_VERSION, chart_dir, cluster_chart_dir, newest_helm, refusal, template, try_render_chart,
 };
 
 #[test]
@@ -22,12 +23,17 @@ fn an_image_in_a_usual_spelling_is_used_or_refused_with_the_cure() {
         (format!("{repository} a.test/b, registry: a.test"), "", image("a.test/b:8")),
         (format!("{repository} quay.io/b, registry: a.test/c/"), "", image("a.test/c/quay.io/b:8")),
         (format!("tag: '{pinned}'"), mirror, image(&format!("mirror.test/library/redis:{pinned}"))),
-        (format!("{repository} 'redis:7.4'"), "", "move it to `tag`".to_owned()),
-        (String::new(), "global: {imageRegistry: 'https://a.test'}", "without http".to_owned()),
     ] {
         let values = format!("redis: {{image: {{{values}}}}}\n{more}");
         let (Ok(text) | Err(text)) = try_render_chart(&helm, &values, KUBE_VERSION);
         assert!(text.contains(&expected), "{values}: {text}");
+    }
+    let mut texts = Texts::new("image_refusals");
+    for values in [
+        "redis: {image: {tag: '8', repository: 'redis:7.4'}}",
+        "global: {imageRegistry: 'https://a.test'}",
+    ] {
+        texts.add(values, refusal(try_render_chart(&helm, values, KUBE_VERSION)));
     }
 }
 

@@ -4,11 +4,12 @@ use std::process::Command;
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::snapshots::Texts;
 use serde_json::json;
 
 use crate::helm::{
-    KUBE_VERSION, RELEASE, chart_dir, chart_file, helm_binaries, newest_helm, render_chart,
-    template, try_render_chart,
+    KUBE_VERSION, RELEASE, chart_dir, chart_file, helm_binaries, newest_helm, refusal,
+    render_chart, template, try_render_chart,
 };
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::manifests::cluster_chart::assert_refused;
@@ -51,25 +52,24 @@ fn a_mode_renders_the_same_as_its_values() {
 #[test]
 fn contradictions_are_refused_with_the_reason() {
     let Some(helm) = newest_helm() else { return };
-    for (values, reason) in [
-        ("strict", "mode"),
-        ("available, syncReplicas: 1, quorum: 2", "no write waits for a replica"),
-        ("available, persistence: {enabled: true}", "available mode has no volumes"),
-        ("durable, persistence: {enabled: true}", "durable mode has no volumes"),
-        ("durable, kind: Deployment", "have no fixed names"),
-        ("durable", "cannot look at Kubernetes"),
-        ("persistent", "set kind=StatefulSet"),
-        ("persistent, replicas: 1, witness: {enabled: true}", "at least 2 pods with a Redis"),
-        ("durable, sites: {members: [a, 'b:witness']}", "at least 2 pods with a Redis"),
-        ("durable, sites: {peers: [192.0.2.1]}", "list their names"),
-        ("durable, syncReplicas: 3", "only 2 beside its master"),
-        ("durable, hive: {settings: {sync-mode: preferred}}", "writes that no replica has"),
-        ("durable, kind: StatefulSet, replicas: 4, quorum: 2", "not more than half"),
+    assert_refused(try_render_chart(&helm, "mode: strict", KUBE_VERSION), "mode");
+    let mut texts = Texts::new("mode_refusals");
+    for values in [
+        "available, syncReplicas: 1, quorum: 2",
+        "available, persistence: {enabled: true}",
+        "durable, persistence: {enabled: true}",
+        "durable, kind: Deployment",
+        "durable",
+        "persistent",
+        "persistent, replicas: 1, witness: {enabled: true}",
+        "durable, sites: {members: [a, 'b:witness']}",
+        "durable, sites: {peers: [192.0.2.1]}",
+        "durable, syncReplicas: 3",
+        "durable, hive: {settings: {sync-mode: preferred}}",
+        "durable, kind: StatefulSet, replicas: 4, quorum: 2",
     ] {
-        assert_refused(
-            try_render_chart(&helm, &format!("{{mode: {values}}}"), KUBE_VERSION),
-            reason,
-        );
+        let values = format!("{{mode: {values}}}");
+        texts.add(&values, refusal(try_render_chart(&helm, &values, KUBE_VERSION)));
     }
 }
 

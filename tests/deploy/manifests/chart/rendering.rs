@@ -5,6 +5,7 @@ use std::process::Command;
 
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::snapshots::Texts;
 use serde_json::Value;
 
 use crate::helm::{
@@ -379,69 +380,30 @@ fn the_test_pod_is_hardened() {
     }
 }
 
-/// A parent chart has the same `instance`, so the selector needs the name too.
-const DELETE_ALL_PODS: &str = "kubectl delete pods --namespace default \
-    --selector=app.kubernetes.io/name=redis-hive,app.kubernetes.io/instance=redis-hive";
-
-/// Values, the phrases that the notes must have, and the phrases that they must not have.
-const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
-    (
-        "{}",
-        &["redis://redis-hive-write.default:6379", "create secret generic redis-hive", "helm test"],
-        &["WARNING", "exporter-passwords.json", "TLS"],
-    ),
-    ("{}", &["--from-file=application-password=redis-password"], &["standby"]),
-    ("hive: {settings: {standby-of: 'redis://first'}}", &["import status"], &["helm test"]),
-    ("{quorum: 2, syncReplicas: 1, persistence: {enabled: true}}", &["restore a snapshot"], &[]),
-    ("{quorum: 2, persistence: {enabled: true}}", &[], &["snapshot"]),
-    ("{quorum: 2, persistence: {enabled: true}}", &[DELETE_ALL_PODS], &[]),
-    ("{}", &[], &["delete pods"]),
-    ("exporter: {enabled: true}", &[], &["WARNING", "exporter-passwords"]),
-    ("exporter: {enabled: true, passwordsKey: own}", &["own=exporter-passwords"], &["WARNING"]),
-    ("auth: {existingSecret: mine}", &["create secret generic mine"], &["WARNING"]),
-    ("auth: {enabled: false}", &["WARNING: auth.enabled is false"], &["create secret"]),
-    ("networkPolicy: {enabled: false}", &["WARNING: networkPolicy.enabled is false"], &[]),
-    (
-        "services: {write: {type: LoadBalancer}}",
-        &["Service for writes is a LoadBalancer", "write.loadBalancerSourceRanges or", "Local"],
-        &["for reads"],
-    ),
-    (
-        "services: {read: {type: NodePort, externalTrafficPolicy: Local}}",
-        &["Service for reads is a NodePort", "Name them in networkPolicy.clients"],
-        &["for writes", "SourceRanges", "Local"],
-    ),
-    (
-        "services: {write: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], \
-         externalTrafficPolicy: Local}}",
-        &[],
-        &["WARNING"],
-    ),
-    ("{services: {write: {type: NodePort}}, networkPolicy: {enabled: false}}", &[], &["NodePort"]),
-    ("security: {fsGroup: null}", &["WARNING: security.fsGroup is null"], &[]),
-    ("quorum: 2", &["StatefulSet", "statefulset/redis-hive"], &["WARNING"]),
-    ("{quorum: 2, kind: Deployment}", &["runs as a Deployment", "deployment/redis-hive"], &[]),
-    ("{mode: durable, kind: StatefulSet}", &["durable mode"], &["WARNING"]),
-    ("{mode: durable, kind: StatefulSet, replicas: 2}", &["WARNING: every replica must"], &[]),
-    ("replicas: 1", &["WARNING: there is one replica"], &[]),
-    (
-        "{replicas: 1, persistence: {enabled: true, retention: {whenScaled: Delete}}}",
-        &["Scaling to 0 deletes all data"],
-        &["there is one replica"],
-    ),
-    ("{quorum: 2, persistence: {enabled: true}}", &[], &["WARNING"]),
-    ("{quorum: 2, persistence: {enabled: true, size: 2Gi}}", &["size is 2Gi", "4096Mi"], &[]),
-    ("witness: {enabled: true}", &["WARNING: the witness decides nothing"], &[]),
-    (
-        ALL_FEATURES_VALUES,
-        &[
-            "rediss://redis-hive-cache-write.default:6479",
-            "redis-hive-cache-sentinel.default:26380",
-            "WARNING: the password",
-            "ca.pem",
-        ],
-        &["create secret", "0123456789abcdef"],
-    ),
+/// Values that change the notes, or that resemble such values.
+const NOTES_CASES: &[&str] = &[
+    "hive: {settings: {standby-of: 'redis://first'}}",
+    "{quorum: 2, syncReplicas: 1, persistence: {enabled: true}}",
+    "{quorum: 2, persistence: {enabled: true}}",
+    "exporter: {enabled: true}",
+    "exporter: {enabled: true, passwordsKey: own}",
+    "auth: {existingSecret: mine}",
+    "auth: {enabled: false}",
+    "networkPolicy: {enabled: false}",
+    "services: {write: {type: LoadBalancer}}",
+    "services: {read: {type: NodePort, externalTrafficPolicy: Local}}",
+    "services: {write: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], \
+     externalTrafficPolicy: Local}}",
+    "{services: {write: {type: NodePort}}, networkPolicy: {enabled: false}}",
+    "security: {fsGroup: null}",
+    "quorum: 2",
+    "{quorum: 2, kind: Deployment}",
+    "{mode: durable, kind: StatefulSet}",
+    "{mode: durable, kind: StatefulSet, replicas: 2}",
+    "replicas: 1",
+    "{replicas: 1, persistence: {enabled: true, retention: {whenScaled: Delete}}}",
+    "{quorum: 2, persistence: {enabled: true, size: 2Gi}}",
+    "witness: {enabled: true}",
 ];
 
 fn install_notes(helm: &Path, values: &str) -> String {
@@ -455,13 +417,17 @@ fn install_notes(helm: &Path, values: &str) -> String {
 #[test]
 fn the_notes_give_next_steps_and_warnings() {
     let Some(helm) = find_tool("helm-4") else { return };
-    for (values, expected, unexpected) in NOTES_CASES {
+    let (mut texts, default) = (Texts::new("notes"), install_notes(&helm, "{}"));
+    texts.add("the defaults", &default);
+    let only_in = |sign: char, text: &str, other: &str| -> String {
+        let lines = text.lines().filter(|line| !other.lines().any(|it| it == *line));
+        lines.map(|line| format!("{sign} {line}\n")).collect()
+    };
+    for values in NOTES_CASES {
         let notes = install_notes(&helm, values);
-        for phrase in *expected {
-            assert!(notes.contains(phrase), "{values}: no '{phrase}' in {notes}");
-        }
-        for phrase in *unexpected {
-            assert!(!notes.contains(phrase), "{values}: '{phrase}' in {notes}");
-        }
+        texts.add(values, only_in('-', &default, &notes) + &only_in('+', &notes, &default));
     }
+    let notes = install_notes(&helm, ALL_FEATURES_VALUES);
+    assert!(!notes.contains("0123456789abcdef"), "the notes show the secret: {notes}");
+    texts.add("all features", notes);
 }

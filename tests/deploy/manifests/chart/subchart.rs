@@ -7,9 +7,10 @@ use std::process::Command;
 
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::run_command;
+use hive_test_support::snapshots::Texts;
 use serde_json::{Value, json};
 
-use crate::helm::{chart_dir, helm_binaries};
+use crate::helm::{chart_dir, helm_binaries, refusal};
 use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml, workloads};
 
 /// Renders a chart that depends on this one under each alias, or returns Helm's error.
@@ -67,13 +68,11 @@ fn hives_with_the_same_name_are_refused_and_others_keep_their_names() {
     let mut same_labels = json!({"redis-cache": same_label, "redis-queue": same_label});
     same_labels["redis-cache"]["fullnameOverride"] = json!("cache");
     for helm in helm_binaries() {
-        for (release, values, cure) in [
-            (&*long, &json!({}), "a fullnameOverride of its own"),
-            ("redis-cache-redis-queue", &json!({}), "a fullnameOverride of its own"),
-            ("shop", &same_labels, "a nameOverride of its own"),
-        ] {
-            let error = render_parent(&helm, release, &aliases, values).expect_err(release);
-            assert!(error.contains(cure) && error.contains("charts/redis-queue"), "{error}");
+        let mut texts = Texts::new("subchart_refusals");
+        for (release, values) in
+            [(&*long, &json!({})), ("redis-cache-redis-queue", &json!({})), ("shop", &same_labels)]
+        {
+            texts.add(release, refusal(render_parent(&helm, release, &aliases, values)));
         }
         let objects = parse(render_parent(&helm, &long, &aliases, &own_names));
         let names: BTreeSet<&str> =

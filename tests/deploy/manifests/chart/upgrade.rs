@@ -3,9 +3,12 @@
 
 use std::path::Path;
 
+use hive_test_support::snapshots::{Texts, assert_text};
 use serde_json::{Value, json};
 
-use crate::helm::{KUBE_VERSION, RELEASE, chart_dir, helm_binaries, newest_helm, render_chart};
+use crate::helm::{
+    KUBE_VERSION, RELEASE, chart_dir, helm_binaries, newest_helm, refusal, render_chart,
+};
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 
 fn render_beside(
@@ -18,12 +21,17 @@ fn render_beside(
 }
 
 /// The kind of the data pods that Helm would apply beside this workload, or `refused`.
-fn rendered_workload_kind(helm: &Path, existing_kind: &str, values: &str) -> String {
+fn rendered_workload_kind(
+    helm: &Path,
+    existing_kind: &str,
+    values: &str,
+    texts: &mut Texts,
+) -> String {
     let workload = existing_object(existing_kind, RELEASE, json!({}));
     let manifests = match render_beside(helm, Vec::from_iter(workload), values, None) {
         Ok(manifests) => manifests,
-        Err(error) => {
-            assert!(error.contains("Helm would stop all its pods"), "{values}: {error}");
+        error => {
+            texts.add(values, refusal(error));
             return "refused".to_owned();
         }
     };
@@ -35,6 +43,7 @@ fn rendered_workload_kind(helm: &Path, existing_kind: &str, values: &str) -> Str
 #[test]
 fn an_upgrade_keeps_the_existing_kind() {
     for helm in helm_binaries() {
+        let mut texts = Texts::new("changes_of_kind");
         for (existing_kind, values, expected) in [
             ("nothing", "quorum: 2", "StatefulSet"),
             ("nothing", "witness: {enabled: true}", "StatefulSet"),
@@ -48,7 +57,7 @@ fn an_upgrade_keeps_the_existing_kind() {
             ("deployments", "mode: durable", "refused"),
             ("statefulsets", "mode: available", "StatefulSet"),
         ] {
-            let found = rendered_workload_kind(&helm, existing_kind, values);
+            let found = rendered_workload_kind(&helm, existing_kind, values, &mut texts);
             assert_eq!(found, expected, "{}: {values} beside {existing_kind}", helm.display());
         }
     }
@@ -60,21 +69,20 @@ fn a_change_of_the_volumes_is_refused_with_the_way_to_make_it() {
     let Some(helm) = newest_helm() else { return };
     let claims = json!([{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}]);
     let with_volumes = json!({"volumeClaimTemplates": claims});
-    for (spec, persistence, refusal) in [
-        (&json!({}), "enabled: true", Some("has no volumes")),
-        (&with_volumes, "enabled: false", Some("to no volumes")),
-        (&with_volumes, "enabled: true, size: 9Gi", Some("to volumes of 9216Mi")),
-        (&with_volumes, "enabled: true, storageClass: fast", Some("in the class 'fast'")),
-        (&with_volumes, "enabled: true, size: 8192Mi, appendfsync: always", None),
-    ] {
+    let upgrade = |spec: &Value, persistence| {
         let running = existing_object("statefulsets", RELEASE, json!({"spec": spec}));
         let values = format!("{{quorum: 2, persistence: {{{persistence}}}}}");
-        match (render_beside(&helm, Vec::from_iter(running), &values, None), refusal) {
-            (Ok(_), None) => {}
-            (Err(error), Some(part))
-                if error.contains(part) && error.contains("change-volumes") => {}
-            (result, _) => panic!("{values}: {:?}", result.err()),
-        }
+        render_beside(&helm, Vec::from_iter(running), &values, None)
+    };
+    upgrade(&with_volumes, "enabled: true, size: 8192Mi, appendfsync: always").unwrap();
+    let mut texts = Texts::new("changes_of_volumes");
+    for (spec, persistence) in [
+        (&json!({}), "enabled: true"),
+        (&with_volumes, "enabled: false"),
+        (&with_volumes, "enabled: true, size: 9Gi"),
+        (&with_volumes, "enabled: true, storageClass: fast"),
+    ] {
+        texts.add(persistence, refusal(upgrade(spec, persistence)));
     }
 }
 
@@ -132,7 +140,7 @@ fn the_refusals_lead_through_a_change_of_members_one_step_at_a_time() {
     }
     let manifests = render_chart(&helm, &three, KUBE_VERSION);
     let upgrade = |ready, to| render_beside(&helm, running_hive(&manifests, ready, "2"), to, None);
-    assert!(upgrade(2, &four).is_err_and(|error| error.contains("rollout is not complete")));
+    assert_text("incomplete_rollout", refusal(upgrade(2, &four)));
     assert!(upgrade(2, &three).is_ok(), "other changes may repair a rollout");
     assert!(upgrade(0, &five).is_ok(), "a hive that is down may need any change");
 }

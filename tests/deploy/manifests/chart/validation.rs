@@ -1,12 +1,14 @@
 //! The chart refuses wrong values, with an error that leads to the mistake.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
+use hive_test_support::snapshots::{Texts, assert_text};
 use serde_json::{Value, json};
 
 use super::values_file::schema;
-use crate::helm::{KUBE_VERSION, helm_binaries, newest_helm, try_render_chart, try_render_release};
+use crate::helm::{
+    KUBE_VERSION, helm_binaries, newest_helm, refusal, try_render_chart, try_render_release,
+};
 use crate::manifests::settings;
 
 /// Values that the schema must refuse, with fragments of the error. Helm 3 and 4 print paths
@@ -75,103 +77,61 @@ const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
     ("exporter: {enable: true}", &["exporter", "enable", "not allowed"]),
 ];
 
-/// Values that the templates must refuse, with fragments of the error.
-const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
-    (
-        "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
-        &["monitoring.scrapeAnnotations", "twice"],
-    ),
-    ("backup: {enabled: true}", &["backup.volume", "persistentVolumeClaim"]),
-    ("backup: {every: 9s}", &["backup.every: 9s", "10s to 744h"]),
-    ("sentinel: {enabled: true, port: 6380}", &["sentinel.port: 6380", "26379"]),
-    ("{replicas: 4, quorum: 2}", &["quorum: 2 is not more than half of 4 nodes", "give 3"]),
-    ("{replicas: 3, quorum: 2, witness: {enabled: true}}", &["half of 4 nodes"]),
-    ("{replicas: 3, quorum: 4}", &["quorum: 4 nodes", "only 3"]),
-    ("{quorum: 2, sites: {members: [a, b, c, d]}}", &["half of 4 nodes (sites.members)", "give 3"]),
-    (
-        "{kind: Deployment, quorum: 2, sites: {members: [a, b, c]}}",
-        &["sites.members", "StatefulSet"],
-    ),
-    ("syncReplicas: 1", &["syncReplicas", "quorum", "StatefulSet"]),
-    ("hive: {settings: {sync-reads: on}}", &["hive.settings.sync-reads", "syncReplicas"]),
-    ("{replicas: 3, quorum: 2, syncReplicas: 3}", &["syncReplicas: 3", "3 replicas"]),
-    ("{replicas: 2, minReplicasToWrite: 2}", &["minReplicasToWrite: 2", "2 replicas"]),
-    ("auth: {redisPassword: p}", &["give both", "auth.generate=true"]),
-    ("auth: {enabled: false, hiveSecret: 0123456789abcdef}", &["auth.enabled is false"]),
-    (
-        "auth: {existingSecret: e, redisPassword: p, hiveSecret: 0123456789abcdef}",
-        &["auth.existingSecret"],
-    ),
-    ("auth: {enabled: false, username: hive}", &["auth.username", "password"]),
-    ("auth: {existingSecret: '{{ .Values.global.no }}'}", &["auth.existingSecret", "gives ''"]),
-    ("persistence: {enabled: true}", &["quorum: 1 is not more than half of 3", "give 2"]),
-    (
-        "{quorum: 2, kind: Deployment, persistence: {enabled: true}}",
-        &["persistence", "StatefulSet"],
-    ),
-    ("{quorum: 2, sites: {peers: [192.0.2.10]}, persistence: {enabled: true}}", &["sites.members"]),
-    ("{quorum: 2, persistence: {enabled: true, size: 2G}}", &["persistence.size: 2G", "4096Mi"]),
-    ("global: {imagePullSecrets: pull}", &["global.imagePullSecrets", "a list"]),
-    ("tls: {existingSecret: mine, certManager: {enabled: true}}", &["tls.existingSecret"]),
-    ("tls: {certManager: {enabled: true, issuerRef: {kind: Issuer}}}", &["issuerRef", "name"]),
-    ("tls: {certManager: {issuerRef: {name: company}}}", &["tls.certManager.enabled"]),
-    ("redis: {config: 'rename-command CONFIG \"\"'}", &["rename-command CONFIG", "steers"]),
-    ("redis: {config: \"maxclients 9\\n  Rename-Command  'replicaof' x\"}", &["steers", "ACL"]),
-    ("redis: {config: '\"rename-command\" \"slaveof\" x'}", &["steers"]),
-    ("redis: {config: 'include /more.conf'}", &["include /more.conf", "not checked"]),
-    ("redis: {config: \"maxclients 9\\n 'Include'  more.conf\"}", &["not checked"]),
-    ("redis: {config: \"port 6379\\n 'Port'  6380\"}", &["6380", "services.write.port"]),
-    ("redis: {config: port 0}", &["port 0", "use port 6379"]),
-    ("redis: {config: port 16379}", &["port 16379", "use port 6379"]),
-    ("networkPolicy: {clients: [{podSelector: }]}", &["networkPolicy.clients[0]", "braces"]),
-    ("networkPolicy: {metrics: [{podSelector: {}}, {}]}", &["networkPolicy.metrics[1]"]),
-    (
-        "networkPolicy: {extraIngress: [{from: [{namespaceSelector: }]}]}",
-        &["networkPolicy.extraIngress[0].from[0]"],
-    ),
-    (
-        "applicationProxies: {enabled: true, from: [{podSelector: }]}",
-        &["applicationProxies.from[0]", "podSelector: {}"],
-    ),
-    (
-        "redis: {maxmemoryPercent: 50, resources: {limits: {memory: null}}}",
-        &["maxmemoryPercent", "redis.resources.limits.memory"],
-    ),
-    (
-        "redis: {maxmemoryPercent: 50, resources: {limits: {memory: '1e9'}}}",
-        &["redis.resources.limits.memory", "cannot read '1e9'"],
-    ),
-    (
-        "redis: {resources: {requests: {ephemeral-storage: 32Gi}, limits: {memory: 16Gi}}}",
-        &["limits.ephemeral-storage: 2Gi", "maxmemory of 8589934592", "at least 16384Mi"],
-    ),
-    (
-        "redis: {resources: {requests: {ephemeral-storage: 1G}, limits: {ephemeral-storage: null}}}",
-        &["requests.ephemeral-storage: 1G", "at least 1024Mi"],
-    ),
-    (
-        "redis: {config: \"maxmemory 1mb\\n 'MaxMemory' 900mb\", resources: {limits: {ephemeral-storage: 1Gi}}}",
-        &["limits.ephemeral-storage: 1Gi", "maxmemory of 943718400", "at least 1800Mi"],
-    ),
-    (
-        "redis: {config: maxmemory 3gb, resources: {requests: {ephemeral-storage: 6Gi}, limits: {ephemeral-storage: 6Gi}}}",
-        &["limits.memory: 1Gi", "too little for the data", "at least 3072Mi"],
-    ),
-    ("redis: {config: maxmemory 1gib}", &["maxmemory 1gib", "no unit 'gib'"]),
-    ("hive: {extraEnv: [{name: HIVE_QUORUM, value: '2'}]}", &["HIVE_QUORUM", "hive.settings"]),
-    ("hive: {extraEnv: [{name: POD_IP, value: 10.0.0.1}]}", &["POD_IP", "set by the chart"]),
-    ("services: {write: {nodePort: 30000}}", &["services.write.nodePort", "NodePort or Load"]),
-    (
-        "services: {read: {externalTrafficPolicy: Local}}",
-        &["services.read.externalTrafficPolicy", "it is ClusterIP"],
-    ),
-    (
-        "services: {write: {type: NodePort, loadBalancerClass: internal}}",
-        &["services.write.loadBalancerClass", "LoadBalancer", "it is NodePort"],
-    ),
-    ("services: {read: {loadBalancerSourceRanges: [10.0.0.0/8]}}", &["read.loadBalancerSource"]),
-    ("commonLabels: {app.kubernetes.io/instance: mine}", &["commonLabels", "set by the chart"]),
-    ("podLabels: {app.kubernetes.io/component: data}", &["podLabels", "io/component"]),
+/// Values that the templates must refuse.
+const CONFLICTING_VALUES: &[&str] = &[
+    "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
+    "backup: {enabled: true}",
+    "backup: {every: 9s}",
+    "sentinel: {enabled: true, port: 6380}",
+    "{replicas: 4, quorum: 2}",
+    "{replicas: 3, quorum: 2, witness: {enabled: true}}",
+    "{replicas: 3, quorum: 4}",
+    "{quorum: 2, sites: {members: [a, b, c, d]}}",
+    "{kind: Deployment, quorum: 2, sites: {members: [a, b, c]}}",
+    "syncReplicas: 1",
+    "hive: {settings: {sync-reads: on}}",
+    "{replicas: 3, quorum: 2, syncReplicas: 3}",
+    "{replicas: 2, minReplicasToWrite: 2}",
+    "auth: {redisPassword: p}",
+    "auth: {enabled: false, hiveSecret: 0123456789abcdef}",
+    "auth: {existingSecret: e, redisPassword: p, hiveSecret: 0123456789abcdef}",
+    "auth: {enabled: false, username: hive}",
+    "auth: {existingSecret: '{{ .Values.global.no }}'}",
+    "persistence: {enabled: true}",
+    "{quorum: 2, kind: Deployment, persistence: {enabled: true}}",
+    "{quorum: 2, sites: {peers: [192.0.2.10]}, persistence: {enabled: true}}",
+    "{quorum: 2, persistence: {enabled: true, size: 2G}}",
+    "global: {imagePullSecrets: pull}",
+    "tls: {existingSecret: mine, certManager: {enabled: true}}",
+    "tls: {certManager: {enabled: true, issuerRef: {kind: Issuer}}}",
+    "tls: {certManager: {issuerRef: {name: company}}}",
+    "redis: {config: 'rename-command CONFIG \"\"'}",
+    "redis: {config: \"maxclients 9\\n  Rename-Command  'replicaof' x\"}",
+    "redis: {config: '\"rename-command\" \"slaveof\" x'}",
+    "redis: {config: 'include /more.conf'}",
+    "redis: {config: \"maxclients 9\\n 'Include'  more.conf\"}",
+    "redis: {config: \"port 6379\\n 'Port'  6380\"}",
+    "redis: {config: port 0}",
+    "redis: {config: port 16379}",
+    "networkPolicy: {clients: [{podSelector: }]}",
+    "networkPolicy: {metrics: [{podSelector: {}}, {}]}",
+    "networkPolicy: {extraIngress: [{from: [{namespaceSelector: }]}]}",
+    "applicationProxies: {enabled: true, from: [{podSelector: }]}",
+    "redis: {maxmemoryPercent: 50, resources: {limits: {memory: null}}}",
+    "redis: {maxmemoryPercent: 50, resources: {limits: {memory: '1e9'}}}",
+    "redis: {resources: {requests: {ephemeral-storage: 32Gi}, limits: {memory: 16Gi}}}",
+    "redis: {resources: {requests: {ephemeral-storage: 1G}, limits: {ephemeral-storage: null}}}",
+    "redis: {config: \"maxmemory 1mb\\n 'MaxMemory' 900mb\", resources: {limits: {ephemeral-storage: 1Gi}}}",
+    "redis: {config: maxmemory 3gb, resources: {requests: {ephemeral-storage: 6Gi}, limits: {ephemeral-storage: 6Gi}}}",
+    "redis: {config: maxmemory 1gib}",
+    "hive: {extraEnv: [{name: HIVE_QUORUM, value: '2'}]}",
+    "hive: {extraEnv: [{name: POD_IP, value: 10.0.0.1}]}",
+    "services: {write: {nodePort: 30000}}",
+    "services: {read: {externalTrafficPolicy: Local}}",
+    "services: {write: {type: NodePort, loadBalancerClass: internal}}",
+    "services: {read: {loadBalancerSourceRanges: [10.0.0.0/8]}}",
+    "commonLabels: {app.kubernetes.io/instance: mine}",
+    "podLabels: {app.kubernetes.io/component: data}",
 ];
 
 /// Values that resemble the refused ones, but are valid.
@@ -199,10 +159,11 @@ const VALID_VALUES: &[&str] = &[
     "redis: {resources: {requests: {ephemeral-storage: 16Gi}, limits: {memory: 16Gi, ephemeral-storage: null}}}",
 ];
 
-fn assert_all_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
-    for helm in helms {
-        for (values, fragments) in cases {
-            let Err(error) = try_render_chart(helm, values, KUBE_VERSION) else {
+#[test]
+fn the_schema_refuses_wrong_values() {
+    for helm in helm_binaries() {
+        for (values, fragments) in SCHEMA_VIOLATIONS {
+            let Err(error) = try_render_chart(&helm, values, KUBE_VERSION) else {
                 panic!("{}: passes: {values}", helm.display());
             };
             for fragment in *fragments {
@@ -216,16 +177,14 @@ fn assert_all_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
     }
 }
 
-#[test]
-fn the_schema_refuses_wrong_values() {
-    assert_all_refused(&helm_binaries(), SCHEMA_VIOLATIONS);
-}
-
 /// These errors come from the templates, so they are the same with both versions of Helm.
 #[test]
 fn conflicting_values_are_refused_with_the_reason() {
     let Some(helm) = newest_helm() else { return };
-    assert_all_refused(&[helm], CONFLICTING_VALUES);
+    let mut texts = Texts::new("conflicting_values");
+    for values in CONFLICTING_VALUES {
+        texts.add(values, refusal(try_render_chart(&helm, values, KUBE_VERSION)));
+    }
 }
 
 /// Helm accepts these release names, but they are not valid in the name of a Service.
@@ -235,8 +194,10 @@ fn release_names_that_are_invalid_for_a_service_are_refused() {
         for release in ["7up", "my.cache"] {
             let render_with =
                 |values| try_render_release([release, "default"], &helm, values, KUBE_VERSION);
-            let error = render_with("{}").expect_err("the name is invalid for a Service");
-            assert!(error.contains("Set fullnameOverride"), "{}: {error}", helm.display());
+            assert_text(
+                &format!("release_{}", release.replace('.', "_")),
+                refusal(render_with("{}")),
+            );
             assert!(
                 render_with("fullnameOverride: cache").is_ok(),
                 "{}: {release}",

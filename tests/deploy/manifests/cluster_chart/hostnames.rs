@@ -1,9 +1,10 @@
 //! Names for the pods, and access from outside.
 
+use hive_test_support::snapshots::Texts;
 use serde_json::{Value, json};
 
 use super::{ALL_FEATURES, NAME, assert_refused, container, object, objects, render, senders_to};
-use crate::helm::{cluster_chart_dir, newest_helm};
+use crate::helm::{cluster_chart_dir, newest_helm, refusal};
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind};
 
@@ -161,30 +162,33 @@ fn names_and_ports_that_cannot_work_are_refused_with_the_reason() {
     let image = |image: &str| format!("{PORTS}\nredis: {{image: {image}}}");
     let config = |line: &str| format!("hostnames: {{enabled: true}}\nredis: {{config: {line}}}");
     let two_labels = external("hostname: 'redis.{pod}.example.com'");
-    for (values, expected) in [
-        (external(""), "external.hostname: give the name"),
-        (external("hostname: example.com"), "Put {pod} into the name"),
-        (external("hostname: '{pod}.example.com:6379'"), "DNS does not allow"),
-        (external(&format!("hostname: '{{pod}}{}.com'", "x".repeat(41))), "DNS does not allow"),
-        (external("hostname: '{pod}.com', type: NodePort"), "Set external.firstPort"),
-        (external("type: ClusterIP, loadBalancerClass: x"), "external.loadBalancerClass: only for"),
-        (external("hostname: example.com, firstPort: 30001"), "firstPort"),
-        (external("hostname: example.com, firstPort: 65520"), "would get the port 65541"),
-        (format!("{two_labels}\ntls: {{certManager: {{enabled: true}}}}"), "no wildcard"),
-        (image("{repository: library/redis, tag: '9.0'}"), "only Valkey 9 or later"),
-        (image("{tag: 8.1-alpine}"), "redis.image is docker.io/valkey/valkey:8.1-alpine"),
-        ("redis: {config: cluster-announce-client-ipv6 x}".to_owned(), "never forms"),
-        (config("cluster-preferred-endpoint-type ip"), "remove cluster-preferred-endpoint-type"),
-        (config("Cluster-Announce-Client-Port 1"), "remove Cluster-Announce-Client-Port"),
+    assert_refused(
+        render(&helm, &external("hostname: example.com, firstPort: 30001")),
+        "firstPort",
+    );
+    let mut texts = Texts::new("cluster_hostname_refusals");
+    for values in [
+        external(""),
+        external("hostname: example.com"),
+        external("hostname: '{pod}.example.com:6379'"),
+        external(&format!("hostname: '{{pod}}{}.com'", "x".repeat(41))),
+        external("hostname: '{pod}.com', type: NodePort"),
+        external("type: ClusterIP, loadBalancerClass: x"),
+        external("hostname: example.com, firstPort: 65520"),
+        format!("{two_labels}\ntls: {{certManager: {{enabled: true}}}}"),
+        image("{repository: library/redis, tag: '9.0'}"),
+        image("{tag: 8.1-alpine}"),
+        "redis: {config: cluster-announce-client-ipv6 x}".to_owned(),
+        config("cluster-preferred-endpoint-type ip"),
+        config("Cluster-Announce-Client-Port 1"),
     ] {
-        assert_refused(render(&helm, &values), expected);
+        texts.add(&values, refusal(render(&helm, &values)));
     }
     // Kubernetes may allow other node ports, and an image of this name may be Valkey 9.
     let doubtful = image("{repository: redis-mirror/store, tag: '1'}").replace("30000", "7000");
     let text = render(&helm, &doubtful).unwrap();
-    for warning in ["the node ports are 7000 to 7021", "admits no client from outside"] {
-        assert!(text.contains(warning), "{warning}");
-    }
+    let warnings = text.lines().filter_map(|line| line.strip_prefix("# WARNING: "));
+    texts.add(doubtful, Vec::from_iter(warnings).join("\n"));
 }
 
 #[test]
@@ -198,14 +202,14 @@ fn a_running_cluster_passes_through_names_between_addresses_and_ports() {
     let [Some(addresses), Some(names), Some(ports)] = ["", NAMES, &one_shard].map(spec) else {
         return;
     };
-    let (direct, early) = (Some("cannot change directly"), Some("mine-2-0 still announces"));
-    for (template, last_pod, values, refusal) in [
-        (&addresses, &addresses, PORTS, direct),
-        (&ports, &ports, "", direct),
-        (&names, &addresses, PORTS, early),
-        (&names, &ports, "", early),
-        (&names, &names, PORTS, None),
-        (&ports, &ports, "hostnames: {enabled: true}", None),
+    let mut texts = Texts::new("cluster_hostname_changes");
+    for (template, last_pod, values, is_refused) in [
+        (&addresses, &addresses, PORTS, true),
+        (&ports, &ports, "", true),
+        (&names, &addresses, PORTS, true),
+        (&names, &ports, "", true),
+        (&names, &names, PORTS, false),
+        (&ports, &ports, "hostnames: {enabled: true}", false),
     ] {
         let set = json!({"spec": {"template": {"spec": template}}});
         let running = existing_object("statefulsets", "mine-0", set).into_iter();
@@ -213,9 +217,9 @@ fn a_running_cluster_passes_through_names_between_addresses_and_ports() {
         let values = format!("fullnameOverride: mine\n{values}");
         let result =
             render_chart_beside(&helm, &cluster_chart_dir(), running.collect(), &values, None);
-        match refusal {
-            Some(expected) => assert_refused(result, expected),
-            None => drop(result.unwrap()),
+        match is_refused {
+            true => texts.add(values, refusal(result)),
+            false => drop(result.unwrap()),
         }
     }
 }

@@ -5,12 +5,12 @@ use std::process::Command;
 
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::snapshots::assert_text;
 use serde_json::{Value, json};
 
-use super::assert_refused;
 use crate::helm::{
     AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, chart_dir, cluster_chart_dir, newest_helm,
-    template,
+    refusal, template,
 };
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
@@ -25,28 +25,20 @@ fn notes(values: &str) -> Option<String> {
 
 /// A rollout replaces the pod with the highest ordinal of each shard, and then waits for it.
 #[test]
-fn the_notes_warn_and_then_name_the_pods_that_block_a_corrected_installation() {
+fn the_notes_name_the_pods_that_block_a_corrected_installation() {
     for (nodes, pods) in [(1, None), (2, Some("c-0-0 c-1-0")), (3, Some("c-0-0 c-0-1 c-1-0 c-1-1"))]
     {
         let sizes = format!("shards: 1, drainingShards: 1, nodesPerShard: {nodes}");
         let Some(notes) = notes(&format!("{{fullnameOverride: c, {sizes}}}")) else { return };
         let parts = notes.split_once("kubectl delete pods --namespace shop ");
         assert_eq!(parts.and_then(|(_, after)| after.lines().next()), pods, "{notes}");
-        assert!(parts.is_none_or(|(before, _)| before.contains("only copy")), "{notes}");
     }
 }
 
 #[test]
 fn the_notes_have_the_secret_and_the_cure_of_a_refused_rollback() {
     let Some(notes) = notes("") else { return };
-    for phrase in [
-        "kubectl create secret generic cache-redis-hive-cluster --namespace shop",
-        "--from-file=hive-secret=",
-        "kubectl delete secrets --namespace shop --selector=owner=helm,name=cache,status=pending-rollback",
-    ] {
-        assert!(notes.contains(phrase), "no '{phrase}' in {notes}");
-    }
-    assert!(!notes.contains("WARNING"), "{notes}");
+    assert_text("cluster_notes", notes);
 }
 
 /// Kubernetes refuses to change a pod. It also refuses to remove the tolerations that it has added.
@@ -120,9 +112,7 @@ fn a_new_installation_must_mount_all_old_claims() {
         let existing = claims.iter().chain(&of_hive).cloned().collect();
         render_chart_beside(&helm, &cluster_chart_dir(), existing, &values, flag.map(str::to_owned))
     };
-    let refusal = install("shards: 2", None);
-    assert_refused(refusal.clone(), "Install with drainingShards=2,nodesPerShard=3");
-    assert_refused(refusal, "delete pvc --namespace default data-mine-0-2 data-mine-3-1\n");
+    assert_text("cluster_claims_left", refusal(install("shards: 2", None)));
     install("shards: 2, drainingShards: 2, nodesPerShard: 3", None).unwrap();
     // A shrink leaves claims, and change-volumes removes the StatefulSets for its upgrade.
     install("shards: 2", Some("--is-upgrade")).unwrap();
@@ -144,9 +134,9 @@ fn only_change_volumes_enlarges_the_volumes_and_nothing_switches_them_off() {
     };
     upgrade(&set, "{enabled: true, size: 8192Mi}").unwrap();
     let larger = "{enabled: true, size: 16Gi}";
-    assert_refused(upgrade(&set, larger), "through deploy/kubernetes/change-volumes");
+    assert_text("cluster_volumes_resized", refusal(upgrade(&set, larger)));
     assert!(upgrade(&pod, larger).unwrap().contains("storage: 16Gi"));
     for running in [&set, &pod] {
-        assert_refused(upgrade(running, "{enabled: false}"), "cannot switch its volumes on or off");
+        assert_text("cluster_volumes_off", refusal(upgrade(running, "{enabled: false}")));
     }
 }

@@ -11,13 +11,15 @@ use hive_cluster::identity::ClusterName;
 use hive_test_support::files::repo_root;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{combined_output, exe, run_command, run_for_stdout};
+use hive_test_support::snapshots::{Texts, assert_text};
 use serde_json::{Value, json};
 
 use super::api_server::{existing_object, render_chart_beside};
 use super::schemas::{KUBE_VERSIONS, validate};
 use crate::checkout::read_file;
 use crate::helm::{
-    AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, cluster_chart_dir, newest_helm, template,
+    AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, cluster_chart_dir, newest_helm, refusal,
+    template,
 };
 use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml};
 
@@ -183,7 +185,9 @@ fn the_program_accepts_the_arguments_and_variables_of_its_containers() {
         let errors = combined_output(&run_command(&mut command, b""));
         assert!(errors.contains("--secret-file"), "{errors}");
         assert!(
-            errors.lines().all(|line| line.contains("cannot read /etc/redis-hive")),
+            errors
+                .lines()
+                .all(|line| line.contains("/etc/redis-hive") && line.contains("os error 2")),
             "{errors}"
         );
     }
@@ -192,19 +196,20 @@ fn the_program_accepts_the_arguments_and_variables_of_its_containers() {
 #[test]
 fn bad_values_are_refused_with_their_name() {
     let Some(helm) = newest_helm() else { return };
-    for (values, expected) in [
-        ("shards: 0", "shards"),
-        ("{shards: 60, drainingShards: 5}", "at most 64"),
-        ("syncReplicas: 1", "syncReplicas"),
-        ("backup: {schedule: '@daily'}", "backup.volume"),
-        ("backup: {restoreFrom: old, volume: {emptyDir: {}}}", "set persistence.enabled"),
-        ("auth: {redisPassword: alone}", "give both"),
-        ("redis: {config: 'requirepass x'}", "remove requirepass"),
-        ("redis: {config: '\"aclfile\" x'}", "aclfile"),
-        ("monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}", "choose one"),
-        ("tls: {existingSecret: mine, certManager: {enabled: true}}", "a Secret of its own"),
+    assert_refused(render(&helm, "shards: 0"), "shards");
+    assert_refused(render(&helm, "syncReplicas: 1"), "syncReplicas");
+    let mut texts = Texts::new("cluster_refusals");
+    for values in [
+        "{shards: 60, drainingShards: 5}",
+        "backup: {schedule: '@daily'}",
+        "backup: {restoreFrom: old, volume: {emptyDir: {}}}",
+        "auth: {redisPassword: alone}",
+        "redis: {config: 'requirepass x'}",
+        "redis: {config: '\"aclfile\" x'}",
+        "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
+        "tls: {existingSecret: mine, certManager: {enabled: true}}",
     ] {
-        assert_refused(render(&helm, values), expected);
+        texts.add(values, refusal(render(&helm, values)));
     }
 }
 
@@ -221,11 +226,12 @@ hive: {extraEnv: [{name: HIVE_SHARD, value: '1'}, {name: HIVE_LOG, value: debug}
 ";
     let beside_nothing =
         |flag| render_chart_beside(&helm, &cluster_chart_dir(), Vec::new(), values, flag);
-    let refusal = beside_nothing(None).expect_err("a first installation");
+    let refusal = refusal(beside_nothing(None));
+    assert_text("cluster_findings", &refusal);
     let upgrade = beside_nothing(Some("--is-upgrade".to_owned())).unwrap();
     let without_lookup = render(&helm, values).unwrap();
     for finding in [
-        "persistence.size: 256Mi is too little",
+        "persistence.size: 256Mi",
         "auth.existingSecret:",
         "redis.config: 'include",
         "podLabels: app.kubernetes.io/name",
@@ -234,11 +240,9 @@ hive: {extraEnv: [{name: HIVE_SHARD, value: '1'}, {name: HIVE_LOG, value: debug}
         "hive.extraEnv: HIVE_SHARD",
         "redis.extraEnv: POD_IP",
     ] {
-        assert!(refusal.contains(finding), "{finding}: {refusal}");
         let warning = format!("# WARNING: {finding}");
         assert!(upgrade.contains(&warning) && without_lookup.contains(&warning), "{finding}");
     }
-    assert!(!refusal.contains("HIVE_LOG"), "{refusal}");
 }
 
 #[test]
