@@ -10,6 +10,7 @@ use hive_secrets::Secrets;
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::built_exe;
 use hive_test_support::settings::config_from_flags;
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 use secrecy::{ExposeSecret, SecretString};
 
 fn parse_config(flags: &[&str]) -> Result<Checked, ConfigErrors> {
@@ -69,8 +70,7 @@ fn an_error_in_a_quoted_variable_points_out_the_quotes() {
     let outside = Outside { from_env: quorum(), quoted: quorum(), ..Outside::default() };
     let errors = config_from_flags(&outside, &["--peer=10.0.0.2", "--quorum=\"2\""])
         .expect_err("invalid flags");
-    let problem = &errors.0[0].problem;
-    assert!(problem.ends_with(" (from HIVE_QUORUM: remove the quotes)"), "{problem}");
+    assert_text("quoted_variable", &errors.0[0]);
 }
 
 /// One run of the program reports everything that has to be fixed.
@@ -307,7 +307,7 @@ fn a_witness_warns_about_flags_that_it_does_not_use() {
         .expect("a witness has no Redis whose port could collide");
     assert!(checked.config.witness && checked.config.redis_password.is_some());
     assert_eq!(checked.warnings.len(), 1, "{:?}", checked.warnings);
-    assert!(checked.warnings[0].starts_with("--redis is not used"), "{:?}", checked.warnings);
+    assert_text("redis_of_a_witness", &checked.warnings[0]);
     assert!(
         !parse_config(&["--peer=10.0.0.1", "--witness=false"]).expect("valid flags").config.witness
     );
@@ -383,19 +383,12 @@ fn the_rescue_directory_must_be_writable() {
 fn a_rescue_directory_that_cannot_be_used_is_bad_usage() {
     let dir = temp_dir();
     let file = dir.write("file", "not a directory");
-    let dir_check = [file.to_str().expect("text"), "/does/not/exist", "/proc"].map(|path| {
+    let mut texts = Texts::new("unusable_rescue_dirs");
+    for path in [file.to_str().expect("text"), "/does/not/exist", "/proc"] {
         let flags = ["check", "--peer=127.0.0.1:1", "--redis=127.0.0.1:1", "--rescue-dir", path];
         let refused = Command::new(built_exe()).args(flags).output().expect("the program starts");
-        (refused.status.code(), String::from_utf8_lossy(&refused.stderr).into_owned())
-    });
-    for ((code, stderr), reason) in
-        dir_check.iter().zip(["is not a directory", "cannot find", "cannot write"])
-    {
-        assert_eq!(*code, Some(64), "{stderr}");
-        assert!(
-            stderr.starts_with("redis-hive: --rescue-dir: ") && stderr.contains(reason),
-            "{stderr}"
-        );
+        assert_eq!(refused.status.code(), Some(64), "{refused:?}");
+        texts.add(path, String::from_utf8_lossy(&refused.stderr));
     }
 }
 
@@ -421,8 +414,8 @@ fn a_secret_that_cannot_be_read_is_bad_usage() {
                 program.args(args).env(variable, no_text).output().expect("the program starts");
             let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
             assert_eq!(refused.status.code(), Some(64), "{stderr}");
-            let expected = format!("redis-hive: {flag}: {variable} is no text");
-            assert!(stderr.starts_with(&expected) && !stderr.contains("horse"), "{stderr}");
+            assert!(!stderr.contains("horse"), "{stderr}");
+            assert!(has_words(&stderr, &[flag, variable, "UTF-8"]), "{stderr}");
         }
     }
 }
@@ -491,7 +484,7 @@ fn members_are_names_with_an_optional_witness_mark() {
     let named = parse_on_host("machine", &[list, "--member-name=REDIS-1"]).expect("valid flags");
     assert_eq!((named.config.member_name.as_str(), named.warnings), ("redis-1", vec![]));
     let unlisted = parse_on_host("redis-2", &[list]).expect("an unlisted node may follow");
-    assert!(unlisted.warnings.concat().contains("redis-2, this node, is not listed"));
+    assert_text("unlisted_member", unlisted.warnings.concat());
     assert_eq!(
         parse_on_host("anything?", &[])
             .expect("without --members the name is not checked")
@@ -511,27 +504,26 @@ fn invalid_members_are_refused_with_one_error() {
         errors[0].to_string()
     };
     let long = format!("--members={}", "x".repeat(65));
-    for (flags, message) in [
-        (&["--members=a,b,A", "--quorum=2"][..], "--members: a is listed twice"),
-        (&["--members=a,b c", "--quorum=2"], "--members: 'b c' is no name"),
-        (&["--members=a,b:", "--quorum=2"], "--members: 'b:': the only mark"),
-        (&["--members=a,b:standby", "--quorum=2"], "--members: 'b:standby': the only mark"),
-        (&[&long, "--quorum=2"], "is no name"),
-        (&["--members=a,b,c,d", "--quorum=2"], "--quorum: 2 is not more than half of the 4"),
-        (&["--members=a,b,c"], "--quorum: 1 is not more than half of the 3 --members: give 2"),
-        (&["--members=a,b,c", "--quorum=4"], "--quorum: 4 is more than the 3 --members"),
-        (&["--members=a:witness,b,c", "--quorum=2"], "--members: a, this node, is marked"),
-        (&["--members=a,b,c", "--quorum=2", "--witness"], "--members: a, this node, is a witness"),
-        (&["--members=a,b,c", "--quorum=2", "--member-name=?"], "--member-name: '?' is no name"),
+    let mut texts = Texts::new("invalid_members");
+    for flags in [
+        &["--members=a,b,A", "--quorum=2"][..],
+        &["--members=a,b c", "--quorum=2"],
+        &["--members=a,b:", "--quorum=2"],
+        &["--members=a,b:standby", "--quorum=2"],
+        &[&long, "--quorum=2"],
+        &["--members=a,b,c,d", "--quorum=2"],
+        &["--members=a,b,c"],
+        &["--members=a,b,c", "--quorum=4"],
+        &["--members=a:witness,b,c", "--quorum=2"],
+        &["--members=a,b,c", "--quorum=2", "--witness"],
+        &["--members=a,b,c", "--quorum=2", "--member-name=?"],
     ] {
-        let error = refused("a", flags);
-        assert!(error.contains(message), "{flags:?}: {error}");
+        texts.add(flags.join(" "), refused("a", flags));
     }
-    let nameless = refused("", &["--members=a,b,c", "--quorum=2"]);
-    assert!(nameless.contains("--member-name: this machine has no host name"), "{nameless}");
+    texts.add("no host name", refused("", &["--members=a,b,c", "--quorum=2"]));
     let many: Vec<String> = (0..65).map(|number| format!("n{number}")).collect();
     let many = format!("--members={}", many.join(","));
-    assert!(refused("n1", &[&many, "--quorum=33"]).contains("65 are too many"));
+    texts.add("65 members", refused("n1", &[&many, "--quorum=33"]));
 }
 
 #[test]
@@ -552,21 +544,19 @@ fn sync_replicas_need_enough_members_with_a_redis() {
     );
     let direct = ["--sync-replicas=1", "--sentinel-port=26379", "--sentinel-announce=master"];
     let warnings = with(&[&list[..], &direct].concat()).expect("valid flags").warnings;
-    assert!(warnings.concat().contains("without --sync-replicas"), "{warnings:?}");
-    for (flags, message) in [
-        (&["--sync-replicas=1"][..], "--sync-replicas: it needs --members"),
-        (&["--sync-replicas=3", list[0], list[1]], "only 3 --members have a Redis: give at most 2"),
-        (&["--sync-replicas=-1"], "--sync-replicas"),
-        (&["--sync-mode=perhaps"], "--sync-mode"),
-        (&["--sync-reads=perhaps"], "--sync-reads"),
-        (
-            &["--sync-reads=on", list[0], list[1]],
-            "--sync-reads: it needs --sync-replicas 1 or more",
-        ),
+    let mut texts = Texts::new("invalid_sync_replicas");
+    texts.add(direct.join(" "), warnings.concat());
+    for flags in [
+        &["--sync-replicas=1"][..],
+        &["--sync-replicas=3", list[0], list[1]],
+        &["--sync-replicas=-1"],
+        &["--sync-mode=perhaps"],
+        &["--sync-reads=perhaps"],
+        &["--sync-reads=on", list[0], list[1]],
     ] {
         let errors = with(flags).expect_err("invalid flags").0;
         assert_eq!(errors.len(), 1, "{errors:?}");
-        assert!(errors[0].to_string().contains(message), "{flags:?}: {}", errors[0]);
+        texts.add(flags.join(" "), &errors[0]);
     }
 }
 
@@ -590,7 +580,7 @@ fn the_name_of_the_pod_is_preferred_to_the_host_name() {
         let message = parse_on_host("machine", &[&format!("{flag}=a b")])
             .expect_err("an invalid name")
             .to_string();
-        assert!(message.contains(&format!("{flag}: 'a b': give at most 253")), "{message}");
+        assert_text("invalid_name", message.replace(flag, "[flag]"));
     }
 }
 
@@ -609,13 +599,9 @@ fn a_view_secret_needs_another_secret_beside_it() {
     };
     let valid = with(Some("the-secret-of-this-test")).expect("two secrets").config;
     assert_eq!(valid.view_secrets.secrets.all().len(), 1);
-    let without_secret = with(None).expect_err("no secret").to_string();
-    assert!(
-        without_secret.contains("--view-secret-file: it needs --secret-file"),
-        "{without_secret}"
-    );
-    let same = with(Some("the-view-secret-of-this-test"))
-        .expect_err("both secrets are the same")
-        .to_string();
-    assert!(same.contains("allows everything"), "{same}");
+    let mut texts = Texts::new("invalid_view_secrets");
+    for (case, secret) in [("no secret", None), ("the same", Some("the-view-secret-of-this-test"))]
+    {
+        texts.add(case, with(secret).expect_err(case));
+    }
 }

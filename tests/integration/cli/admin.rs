@@ -9,15 +9,14 @@ use hive_status::admin::{AdminCall, ClientListEntry};
 use hive_status::journal::{Transition, TransitionKind, TransitionPhase};
 use hive_test_support::files::temp_dir;
 use hive_test_support::redis_server::unused_address;
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 use hive_test_support::wait::TIMEOUT;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::{
-    RunningCli, exit_code, read_until, read_until_match, run_cli, signal, start_foreign_server,
-};
+use super::{RunningCli, exit_code, read_until_match, run_cli, signal, start_foreign_server};
 use crate::fake_node::{FakeNode, FakeNodeOptions, LOCALHOST, SECRET, sample_client};
 use crate::http::{bearer, get, request};
 
@@ -93,26 +92,31 @@ async fn a_switchover_prints_its_progress_into_a_pipe() {
     let old_master = "10.0.0.2:6379".parse().ok();
     node.set_status(|status| status.master = old_master);
     let mut cli = RunningCli::start(&["switchover", &node.http_flag()]);
-    let mut expect_step = async |text: &str| {
-        let lines = read_until_match(&mut cli.stderr, text, |line| line.ends_with(text)).await;
+    let mut texts = Texts::new("switchover_progress");
+    let mut expect_step = async |words: &[&str]| {
+        let lines = read_until_match(&mut cli.stderr, "a step", |it| has_words(it, words)).await;
         assert!(lines.lines().all(|line| line.starts_with("... ")), "{lines}");
+        texts.add(
+            "a step",
+            lines.lines().last().and_then(|it| it.split_once(": ")).expect(&lines).1,
+        );
     };
     let call = node.next_admin_call().await;
-    expect_step("waiting for the leader, 10.0.0.1").await;
+    expect_step(&["10.0.0.1"]).await;
     let change = "the master moves to 10.0.0.3:6390: waiting for its offset";
     node.set_status(|status| (status.change, status.master) = (change.to_owned(), old_master));
-    expect_step(change).await;
+    expect_step(&["10.0.0.3:6390"]).await;
     node.set_status(|status| {
         (status.epoch, status.master) = (8, "10.0.0.3:6379".parse().ok());
         status.redis.current = false;
     });
-    expect_step("10.0.0.3:6379 is the master, the replicas connect to it").await;
+    expect_step(&["10.0.0.3:6379"]).await;
     call.reply.send(Ok("10.0.0.3 leads".to_owned())).expect("the command waits");
-    expect_step("2 of 3 copies are in sync").await;
+    expect_step(&["2", "3"]).await;
     node.status.send_modify(|status| Arc::make_mut(status).redis.current = true);
-    let result = read_until(&mut cli.stdout, "next: ").await;
-    assert!(result.starts_with("10.0.0.3 leads\nall 3 copies are in sync\nnext: "), "{result}");
-    assert!(!result.contains('\x1b'), "{result}");
+    let result =
+        read_until_match(&mut cli.stdout, "the next step", |it| it.contains("`redis-hive ")).await;
+    texts.add("the result", result);
     assert_eq!(exit_code(&mut cli.child).await, Some(0));
 }
 
@@ -183,10 +187,9 @@ async fn clients_are_listed_as_text_and_as_json() {
     assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""));
     let lines: Vec<&str> = output.stdout.lines().collect();
     let [summary, _heading, first, _second, rest] = lines[..] else { panic!("{output:?}") };
-    assert!(summary.starts_with("3 clients of ") && summary.ends_with(": shop 3"), "{summary}");
+    assert_text("clients_summary", format!("{summary}\n{rest}"));
     assert!(first.starts_with("10.0.0.9:1  shop  blocked"), "{first}");
     assert!(first.ends_with("cart?[2J"), "a pipe gets all columns: {first}");
-    assert!(rest.starts_with("1 more"), "{rest}");
 
     let output = run_cli(&["clients", "--json", &node.http_flag()], &env).await;
     let json: serde_json::Value = serde_json::from_str(&output.stdout).expect("the output is JSON");
@@ -199,7 +202,7 @@ async fn clients_are_not_listed_without_the_secret() {
     let node = node_with_clients();
     let output = run_cli(&["clients", &node.http_flag()], &[]).await;
     assert_eq!((output.code, output.stdout.as_str()), (Some(1), ""));
-    assert!(output.stderr.contains("needs the secret of the hive"), "{output:?}");
+    assert_text("clients_without_secret", output.stderr);
 }
 
 #[tokio::test]
@@ -210,8 +213,7 @@ async fn a_view_secret_shows_everything_and_changes_nothing() {
     for args in [&["pause"][..], &["resume"], &["switchover"], &["backup", "-"]] {
         let output = run_cli(&[args, &[&http]].concat(), &env).await;
         assert_eq!((output.code, output.stdout.as_str()), (Some(1), ""), "{args:?}");
-        let names_cure = ["view secret", "--secret-file"].map(|it| output.stderr.contains(it));
-        assert_eq!(names_cure, [true; 2], "{output:?}");
+        assert_text("only_the_view_secret", output.stderr);
     }
     for (line, code) in [("GET /import", 200), ("POST /import/abort", 403)] {
         assert_eq!(request(node.addr, line, &bearer(VIEW_SECRET), "").await.code, code, "{line}");

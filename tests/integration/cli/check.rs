@@ -16,6 +16,7 @@ use hive_test_support::ports::free_ports;
 use hive_test_support::redis_server::{PORT, RedisServer, send, unused_address};
 use hive_test_support::servers::{find_redis, find_server, tested_servers};
 use hive_test_support::settings::port_flags;
+use hive_test_support::snapshots::{Texts, assert_text, has_words, without_numbers};
 
 use super::{CliOutput, run_cli, silent_server, start_foreign_server};
 use crate::fake_node::FakeNode;
@@ -65,6 +66,15 @@ impl Report {
     fn assert_has(&self, level: &str, id: &str, text: &str) {
         assert!(self.has(level, id, text), "no {level} {id} with \"{text}\": {self:#?}");
     }
+
+    /// Compares the findings of this level and id with a snapshot.
+    #[track_caller]
+    fn assert_says(&self, level: &str, id: &str, snapshot: &str) {
+        self.assert_has(level, id, "");
+        let findings = self.0.iter().filter(|it| it.level == level && it.id == id);
+        let texts = findings.map(|it| format!("{}\n{}\n", it.seen, it.mend));
+        assert_text(&format!("check_{snapshot}"), texts.collect::<String>());
+    }
 }
 
 /// Runs `check` for a node beside this Redis. Its DNS lists two other nodes.
@@ -111,7 +121,7 @@ async fn nothing_is_wrong_with_a_fenced_redis() {
 async fn a_peer_with_the_port_of_redis_is_reported() {
     let Some(redis) = fenced_redis(&[]) else { return };
     let peer = format!("--peer=127.0.0.2:{}", redis.addr.port);
-    check(redis.addr, &[&peer], &[]).await.assert_has("bad", "address.peer", "port of --redis");
+    check(redis.addr, &[&peer], &[]).await.assert_has("bad", "address.peer", "--redis");
 }
 
 #[tokio::test]
@@ -124,13 +134,15 @@ async fn the_volume_must_have_the_aof_of_this_redis() {
         check(redis.addr, &[&members[..], &["--persistence=aof", &dir]].concat(), &[]).await
     };
     let report = check_dir(&redis.dir).await;
-    report.assert_has("ok", "volume", "nothing is recorded yet");
-    report.assert_has("ok", "setting", "as it should be");
+    let volume =
+        report.0.iter().find(|it| it.level == "ok" && it.id == "volume").expect("a finding");
+    assert_text("check_new_volume", without_numbers(&volume.seen));
+    report.assert_says("ok", "setting", "volume_settings");
     report.assert_has("warn", "volume.fsync", "appendfsync always");
     redis.dir.write("redis-hive.record", "damaged");
-    check_dir(&redis.dir).await.assert_has("warn", "volume.void", "damaged");
-    check_dir(&temp_dir()).await.assert_has("bad", "volume.unusable", "manifest is missing");
-    check_dir(&redis.dir.join("none")).await.assert_has("bad", "volume.unusable", "cannot find");
+    check_dir(&redis.dir).await.assert_says("warn", "volume.void", "damaged_record");
+    check_dir(&temp_dir()).await.assert_says("bad", "volume.unusable", "no_manifest");
+    check_dir(&redis.dir.join("none")).await.assert_says("bad", "volume.unusable", "no_volume");
     redis.config_set("appendonly", "no");
     check_dir(&redis.dir).await.assert_has("bad", "volume.unusable", "`appendonly yes`");
 }
@@ -138,15 +150,16 @@ async fn the_volume_must_have_the_aof_of_this_redis() {
 #[tokio::test]
 async fn the_text_has_each_finding_with_its_reason_and_fix_and_a_summary() {
     let Some(redis) = fenced_redis(&[]) else { return };
-    for (addr, code, finding, summary) in [
-        (redis.addr, 0, "ok redis ", " 0 to fix, "),
-        (unused_address(), 1, "BAD redis Nothing listens on 127.", " 1 to fix, "),
-    ] {
+    for (addr, code, finding) in [(redis.addr, 0, "ok redis "), (unused_address(), 1, "BAD redis ")]
+    {
         let output = run_check(addr, &[], &[]).await;
         // The lines are wrapped for a terminal.
         let text = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(output.code, Some(code), "{output:?}");
-        assert!(text.contains(finding) && text.contains(summary), "{text}");
+        let last_line = output.stdout.lines().last().unwrap_or_default();
+        assert!(text.contains(finding), "{text}");
+        let bad_findings = last_line.split(' ').find_map(|word| word.parse().ok());
+        assert_eq!(bad_findings, Some(code), "{text}");
         assert!(code == 0 || (text.contains(" why: ") && text.contains(" fix: ")), "{text}");
     }
 }
@@ -183,8 +196,8 @@ async fn a_witness_needs_no_redis_but_dns_and_a_quorum() {
     let report = check(unused_address(), &flags, &[]).await;
     assert!(report.passed(), "{report:#?}");
     report.assert_has("ok", "redis.none", "");
-    report.assert_has("ok", "quorum", "--quorum 2, and 3 nodes are listed");
-    report.assert_has("warn", "config.warning", "--redis is not used");
+    report.assert_says("ok", "quorum", "quorum");
+    report.assert_has("warn", "config.warning", "--redis ");
     let report =
         check(unused_address(), &[&flags[..], &["--service=gone.test."]].concat(), &[]).await;
     report.assert_has("bad", "dns.failed", "NXDOMAIN");
@@ -202,7 +215,7 @@ async fn a_taken_port_is_reported_with_its_flag_unless_a_node_runs_there() {
     let http_port = format!("--http-port={}", node.addr.port());
     let report = check(unused_address(), &["--witness", &taken, &http_port], &[]).await;
     assert!(report.passed(), "{report:#?}");
-    report.assert_has("ok", "ports", "a node runs here already");
+    report.assert_says("ok", "ports", "ports_of_a_node");
 
     let twice = run_check(unused_address(), &[&taken, &taken], &[]).await;
     assert_eq!(twice.code, Some(64), "{twice:?}");
@@ -213,12 +226,8 @@ async fn suspicious_variables_are_reported() {
     let env =
         [("HIVE_PEER_PORT", "tcp://10.0.0.1:6390"), ("HIVE_QUORUN", "2"), ("HIVE_NAME", "'shop'")];
     let report = check(unused_address(), &[], &env).await;
-    for warning in [
-        "HIVE_PEER_PORT=tcp://10.0.0.1:6390",
-        "did you mean HIVE_QUORUM?",
-        "the quotes in HIVE_NAME are part of the value",
-    ] {
-        report.assert_has("warn", "config.warning", warning);
+    for variable in ["HIVE_PEER_PORT=tcp://10.0.0.1:6390", "HIVE_QUORUM", "HIVE_NAME"] {
+        report.assert_has("warn", "config.warning", variable);
     }
 }
 
@@ -245,7 +254,7 @@ async fn directories_for_backups_are_tried() {
         format!("--restore-from={}", missing.display()),
     ];
     let report = check(redis.addr, &[&flags[0], &flags[1]], &[]).await;
-    report.assert_has("ok", "backup", "is writable");
+    report.assert_says("ok", "backup", "backup_dir");
     report.assert_has("bad", "backup.unreadable", "missing");
 }
 
@@ -265,7 +274,7 @@ async fn every_way_to_save_the_password_is_accepted() {
     for content in ["sesame\n", "\u{feff}sesame\r\n", "sesame\r", "new\nsesame"] {
         let (report, _) = check_with_password_file(&redis, content).await;
         assert!(report.passed(), "{content:?}: {report:#?}");
-        let warns = report.has("warn", "config.warning", "refuses the first password");
+        let warns = report.has("warn", "config.warning", "--redis-password-file");
         assert_eq!(warns, content.starts_with("new"), "{content:?}: {report:#?}");
     }
 }
@@ -273,16 +282,17 @@ async fn every_way_to_save_the_password_is_accepted() {
 /// They are part of the password, as in Redis, but often a mistake.
 #[tokio::test]
 async fn a_hash_and_outer_blanks_in_a_password_are_accepted_with_a_warning() {
-    for (password, warning) in [
-        ("#abc", "begins with `#`"),
-        (" abc", "begins or ends with a blank"),
-        ("abc ", "begins or ends with a blank"),
+    for (password, snapshot) in [
+        ("#abc", "password_with_hash"),
+        (" abc", "password_with_blank"),
+        ("abc ", "password_with_blank"),
     ] {
         let Some(redis) = fenced_redis(&[]) else { return };
         redis.config_set("requirepass", password);
         let (report, path) = check_with_password_file(&redis, &format!("{password}\n")).await;
         report.assert_has("ok", "redis", "");
-        report.assert_has("warn", "config.warning", &format!("line 1 of {path} {warning}"));
+        report.assert_has("warn", "config.warning", &path);
+        assert_text(snapshot, &report.0.iter().find(|it| it.seen.contains(&path)).unwrap().seen);
     }
 }
 
@@ -322,21 +332,20 @@ async fn missing_permissions_are_found_without_a_full_sync() {
         for (rule, command) in [("-sync", "SYNC"), ("-psync", "PSYNC"), ("-replconf", "REPLCONF")] {
             let report = check_with(&[rule]).await;
             let mut findings = report.0.iter().filter(|it| it.id == "user.rights");
-            let found = findings
-                .any(|it| it.level == "bad" && it.seen.ends_with(&format!("run {command}")));
+            let found = findings.any(|it| it.level == "bad" && has_words(&it.seen, &[command]));
             assert_eq!(found, needs_sync || rule != "-sync", "{name} {rule}: {report:#?}");
         }
         let report = check_with(&[]).await;
-        report.assert_has("ok", "user", "Its other rights were not checked");
+        report.assert_says("ok", "user", "rights_unchecked");
         assert!(!report.has("warn", "user.fence", ""), "{name}: {report:#?}");
         let report = check_with(&["-acl", "+acl|users", "+acl|list", "+acl|deluser"]).await;
-        report.assert_has("warn", "user.fence", "without the replication fence");
+        report.assert_has("warn", "user.fence", "");
         let has_dryrun = name != "redis-6.2";
         let report = check_with(&["+acl|dryrun"]).await;
-        assert_eq!(report.has("ok", "user", "has the rights"), has_dryrun, "{name}: {report:#?}");
+        report.assert_says("ok", "user", if has_dryrun { "rights" } else { "rights_unchecked" });
         if has_dryrun {
             let report = check_with(&["+acl|dryrun", "-replicaof"]).await;
-            report.assert_has("bad", "user.rights", "hive may not: REPLICAOF NO ONE");
+            report.assert_has("bad", "user.rights", "REPLICAOF NO ONE");
         }
         assert_eq!(redis.info_field("sync_full"), "0", "{name} has begun a full sync");
     }
@@ -376,7 +385,7 @@ async fn every_mistake_with_tls_is_reported_with_its_fix() {
     };
 
     let report = check_tls(&redis, &files).await;
-    report.assert_has("ok", "tls", "expires in 24 days");
+    report.assert_has("ok", "tls", "24 days");
     report.assert_has("warn", "tls.replication", "--tls-replication yes");
     redis.config_set("tls-replication", "yes");
     assert!(check_tls(&redis, &files).await.0.iter().all(|it| it.id != "tls.replication"));
@@ -384,38 +393,27 @@ async fn every_mistake_with_tls_is_reported_with_its_fix() {
     let other_ca = CertificateAuthority::new("another CA");
     let report =
         check_tls(&redis, &SecretMount::new(&cert_file_contents(&other_ca.pem, &identity))).await;
-    report.assert_has("bad", "tls.refused", "signed by no CA of --redis-ca");
-    report.assert_has("bad", "tls.refused", "give the CA");
+    report.assert_says("bad", "tls.refused", "other_ca");
 
     let report = Report::parse(&replaced(SERVER_NAME, "other.test").await);
-    report.assert_has("bad", "tls.refused", "is not for other.test, but for");
-    report.assert_has("bad", "tls.refused", SERVER_NAME);
+    report.assert_says("bad", "tls.refused", "other_name");
 
     let is_of_pair =
         |flag: &str| flag.starts_with("--redis-cert") || flag.starts_with("--redis-key");
     let without_pair = run_tls_check(&redis, &files, |it| (!is_of_pair(&it)).then_some(it)).await;
     let report = Report::parse(&without_pair);
-    report.assert_has("bad", "tls.refused", "demands a certificate");
-    report.assert_has("bad", "tls.refused", "--redis-cert");
+    report.assert_says("bad", "tls.refused", "no_client_certificate");
 
     let without_tls = check(redis.addr, &[], &[]).await;
     let names_flag = |it: &Finding| it.level == "bad" && it.mend.contains("--redis-tls");
     assert!(without_tls.0.iter().any(names_flag), "{without_tls:#?}");
 
     // Unusable files are bad usage, so there are no findings.
-    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| files.path(name));
-    let (ca, cert, key) = (ca.display(), cert.display(), key.display());
-    for (from, to, error) in [
-        ("ca.pem", "missing.pem", "--redis-ca: cannot read".to_owned()),
-        (
-            "key.pem",
-            "cert.pem",
-            format!("--redis-key: there is no unencrypted private key in {cert}"),
-        ),
-        ("cert.pem", "ca.pem", format!("{key} does not belong to the certificate in {ca}")),
-    ] {
+    let mut texts = Texts::new("check_unusable_tls_files");
+    for (from, to) in [("ca.pem", "missing.pem"), ("key.pem", "cert.pem"), ("cert.pem", "ca.pem")] {
         let output = replaced(from, to).await;
-        assert!(output.code == Some(64) && output.stderr.contains(&error), "{error}: {output:?}");
+        assert_eq!(output.code, Some(64), "{output:?}");
+        texts.add(format!("{to} as {from}"), output.stderr);
     }
 }
 
@@ -427,15 +425,13 @@ async fn expiring_and_expired_certificates_are_reported() {
     let files = SecretMount::new(&cert_file_contents(&authority.pem, &expiring));
     let redis = tls_redis(&binary, &files);
     let report = check_tls(&redis, &files).await;
-    report.assert_has("warn", "tls.certificate", "--redis-cert expires in 3 days");
-    report.assert_has("warn", "tls.certificate", "a renewed certificate");
+    report.assert_says("warn", "tls.certificate", "expiring_certificate");
 
     files.swap(&cert_file_contents(&authority.pem, &authority.identity_valid_for(&[], -2)));
     // This makes Redis reload its files.
     redis.config_set("tls-cert-file", &files.path("cert.pem").to_string_lossy());
     let report = check_tls(&redis, &files).await;
-    report.assert_has("bad", "tls.refused", "its certificate has expired");
-    report.assert_has("bad", "tls.refused", "renew it");
+    report.assert_says("bad", "tls.refused", "expired_certificate");
 }
 
 #[tokio::test]
@@ -444,6 +440,8 @@ async fn a_server_without_tls_is_reported() {
     let authority = CertificateAuthority::new("test CA");
     let files = SecretMount::new(&cert_file_contents(&authority.pem, &authority.identity(&[])));
     let report = check_tls(&redis, &files).await;
-    let cause = "the sidecar uses TLS (`--redis-tls`) and Redis does not";
-    assert!(report.0.iter().any(|it| it.level == "bad" && it.why.contains(cause)), "{report:#?}");
+    assert!(
+        report.0.iter().any(|it| it.level == "bad" && it.why.contains("--redis-tls")),
+        "{report:#?}"
+    );
 }

@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 use hive_status::problem::Code;
 use hive_status::{ReportedRole, Status};
 use hive_test_support::files::temp_dir;
+use hive_test_support::log_events::documented_events;
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::skip;
 use hive_test_support::process::built_exe;
 use hive_test_support::redis_server::unused_address;
 use hive_test_support::settings::port_flags;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Signal, getuid};
@@ -47,9 +49,8 @@ async fn the_only_copy_serves_and_logs_every_second_until_a_second_signal() {
     let signalled_at = Instant::now();
     signal(&node.sidecar, Signal::TERM);
     node.expect_status("the node reports why it stays", |status| {
-        let explains =
-            |problem: &String| problem.contains("received SIGTERM and is still running (");
-        status.role == ReportedRole::Draining && status.problems.iter().any(explains)
+        status.role == ReportedRole::Draining
+            && problem_codes(status).contains(&Code::Stopping.entry().id)
     })
     .await;
     assert!(node.query("GET key\r\n").await.contains("value"));
@@ -163,7 +164,8 @@ async fn repeated_log_lines_are_counted_and_summarized_at_the_exit() {
     assert_eq!(exit_code(&mut node.sidecar).await, Some(0), "{}", node.log());
     assert_eq!(node.log_lines("pause_changed").len(), 10, "{}", node.log());
     for paused in [true, false] {
-        let fields = format!("count=2 like=\"pause changed paused={paused}\"");
+        let message = &documented_events()["pause_changed"].message;
+        let fields = format!("count=2 like=\"{message} paused={paused}\"");
         let is_summary = |line: &String| line.contains("INFO") && line.contains(&fields);
         assert!(node.log_lines("repeated").iter().any(is_summary), "{}", node.log());
     }
@@ -184,8 +186,8 @@ fn has_setting_warning(node: &NodeProcess, text: &str) -> bool {
 async fn a_peer_port_without_a_secret_and_a_misspelled_variable_are_reported() {
     let (status, node) = open_witness(&[("HIVE_QUORUN", "2")]).await;
     assert!(problem_codes(&status).contains(&Code::NoSecret.entry().id), "{status:?}");
-    assert!(has_setting_warning(&node, "no secret (--secret-file)"), "{}", node.log());
-    assert!(has_setting_warning(&node, "did you mean HIVE_QUORUM?"), "{}", node.log());
+    assert!(has_setting_warning(&node, "--secret-file"), "{}", node.log());
+    assert!(has_setting_warning(&node, "HIVE_QUORUM"), "{}", node.log());
 }
 
 #[tokio::test]
@@ -204,7 +206,7 @@ async fn a_witness_is_ready_with_only_a_route_and_forwards_clients() {
     let witness =
         NodeProcess::witness(&["--bind=127.0.0.2", "--peer", &peer, "--redis", &redis], &[]);
     witness.expect_ok("/readyz").await;
-    assert!(has_setting_warning(&witness, "--redis is not used"), "{}", witness.log());
+    assert!(has_setting_warning(&witness, "--redis "), "{}", witness.log());
 
     // The first news of the master may be from before its promotion.
     let only_lacks_a_replica = |it: &Status| problem_codes(it) == [Code::NoCopy.entry().id];
@@ -212,7 +214,10 @@ async fn a_witness_is_ready_with_only_a_route_and_forwards_clients() {
     assert_eq!(status.role, ReportedRole::Witness);
     let page = run_cli(&["status", "--all", &witness.http_flag()], &[]).await;
     assert_eq!((page.code, page.stderr.as_str()), (Some(1), ""), "{page:?}");
-    assert!(page.stdout.contains("none: a witness"), "{page:?}");
+    assert_text(
+        "witness_redis",
+        page.stdout.lines().rfind(|it| it.trim_start().starts_with("redis ")).expect(&page.stdout),
+    );
     assert_eq!(witness.get("/readyz/read").await.0, 503, "a witness has no data to read");
 
     witness.set_key().await;
@@ -268,7 +273,7 @@ async fn a_node_leaves_no_core_file_and_gains_no_privileges() {
     let mut node = NodeProcess::leader_with(with_core_files(&built_exe()), &[]).await;
     assert_eq!(node.proc_value("limits", "Max core file size"), "0 0 bytes");
     assert_eq!(node.proc_value("status", "NoNewPrivs:"), "1");
-    assert!(!node.log().contains("cannot be closed"), "{}", node.log());
+    assert!(!has_setting_warning(&node, "os error"), "{}", node.log());
     assert!(!dumps_core_on_abort(&mut node.sidecar).await);
     assert_eq!(std::fs::read_dir(&dir).expect("the directory exists").count(), 0, "a core file");
 

@@ -4,10 +4,12 @@ use hive_status::Status;
 use hive_test_support::ports::free_ports;
 use hive_test_support::redis_server::unused_address;
 use hive_test_support::settings::follower_status;
+use hive_test_support::snapshots::Texts;
 use rustix::process::Signal;
 
 use super::{
-    RunningCli, exit_code, read_until, run_cli, signal, silent_server, start_foreign_server,
+    RunningCli, exit_code, read_until, read_until_match, run_cli, signal, silent_server,
+    start_foreign_server,
 };
 use crate::fake_node::{FakeNode, LOCALHOST};
 
@@ -32,27 +34,27 @@ async fn problems_are_printed_first_and_make_the_command_fail() {
     node.set_status(|status| status.problems = vec!["Redis ran away".to_owned()]);
     let text = run_cli(&["status", &node.http_flag()], &[]).await;
     assert_eq!(text.code, Some(1));
-    assert!(
-        text.stdout.starts_with("Writes work.\n! Redis ran away\n\n  What to do\n"),
-        "{text:?}"
-    );
+    let mut texts = Texts::new("status_with_a_problem");
+    texts.add("status", text.stdout);
     let json = run_cli(&["status", "--json", &node.http_flag()], &[]).await;
-    assert_eq!((json.code, &*json.stderr), (Some(1), "redis-hive: degraded: Redis ran away\n"));
+    assert_eq!(json.code, Some(1));
+    texts.add("status --json", &json.stderr);
     assert!(json.stdout.starts_with('{'), "{json:?}");
 }
 
 #[tokio::test]
 async fn an_address_without_a_node_is_explained_in_one_line() {
     let (_listener, silent) = silent_server();
-    for (addr, reason) in [
-        (unused_address().to_string(), "cannot reach"),
-        (silent, "does not answer within"),
-        (start_foreign_server(b"-ERR unknown command\r\n").await, "is not a redis-hive node"),
+    let mut texts = Texts::new("status_without_a_node");
+    for (addr, case) in [
+        (unused_address().to_string(), "a closed port"),
+        (silent, "a silent server"),
+        (start_foreign_server(b"-ERR unknown command\r\n").await, "another server"),
     ] {
         let output = run_cli(&["status", "--http", &addr], &[]).await;
         assert_eq!((output.code, output.stdout.as_str()), (Some(69), ""));
         assert_eq!(output.stderr.lines().count(), 1, "{output:?}");
-        assert!(output.stderr.contains(&addr) && output.stderr.contains(reason), "{output:?}");
+        texts.add(case, output.stderr.replace(&addr, "[node]"));
     }
 }
 
@@ -67,8 +69,12 @@ async fn a_watch_outlives_its_node_and_ends_at_ctrl_c() {
     let first = read_until(&mut cli.stdout, "master 10.0.0.1:6379, epoch 7").await;
     assert!(first.starts_with("-- 20") && !first.contains('\x1b'), "{first}");
     drop(node);
-    let outage = read_until(&mut cli.stdout, "last known state:").await;
-    assert!(outage.contains(&format!("! cannot reach {addr}")), "{outage}");
+    read_until_match(&mut cli.stdout, "the outage", |line| {
+        line.starts_with("! ") && line.contains(&addr.to_string())
+    })
+    .await;
+    // The last known state follows.
+    read_until(&mut cli.stdout, "master 10.0.0.1:6379, epoch 7").await;
     let node = FakeNode::start_on(addr);
     node.set_status(|status| (status.epoch, status.peers) = (8, Vec::new()));
     read_until(&mut cli.stdout, "master 10.0.0.1:6379, epoch 8").await;

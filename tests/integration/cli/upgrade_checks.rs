@@ -28,7 +28,7 @@ fn a_check_fails_and_names_the_cure_if_a_mesh_drops_its_connection() {
         for ending in [Ending::Close, Ending::Reset] {
             let (code, output) = run_check(check, &start_dropping_server(ending));
             assert_eq!((code, output.lines().count()), (Some(1), 1), "{check:?}: {output}");
-            assert!(output.contains("admit plain connections"), "{ending:?}: {output}");
+            assert!(output.contains("#in-a-service-mesh"), "{ending:?}: {output}");
         }
     }
 }

@@ -12,6 +12,7 @@ use hive_status::{
 };
 use hive_test_support::browser::Browser;
 use hive_test_support::settings::follower_status;
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 
 use super::admin::node_with_clients;
 use super::events::{EventStream, MAX_STREAMS};
@@ -95,8 +96,7 @@ async fn a_missing_pod_keeps_its_place_and_the_cause_of_an_old_wait_is_left_out(
         let row = browser.text("#nodes tr:nth-child(2)");
         assert!(["redis-1", "on worker-3", "missing"].iter().all(|it| row.contains(it)), "{row}");
         assert_eq!(browser.text("#mode"), "persistent");
-        let copies = browser.text("#copies");
-        assert!(copies.contains("Writes waited") && !copies.contains("an old cause"), "{copies}");
+        assert_text("page_copies", browser.text("#copies"));
         assert_eq!(browser.errors(), [] as [String; 0]);
     });
 }
@@ -221,9 +221,9 @@ async fn the_charts_begin_with_the_last_minutes() {
         }
         let label_script =
             "document.querySelector('[data-key=traffic] svg').getAttribute('aria-label')";
-        browser.wait_until(&format!("{label_script}.includes('at most 10 kB/s')"));
+        browser.wait_until(&format!("{label_script}.includes('10 kB/s')"));
         let label = browser.eval("document.querySelector('[data-key=writes] svg').ariaLabel");
-        assert!(label.as_str().is_some_and(|it| it.contains("at most 2.0 kB/s")), "{label}");
+        assert!(label.as_str().is_some_and(|it| it.contains("2.0 kB/s")), "{label}");
         browser.screenshot("opened-just-now");
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
@@ -250,19 +250,17 @@ async fn without_events_the_page_polls() {
         let (cause, meaning) = (paused.to_string(), Code::Paused.entry().meaning);
         let shown_text = browser.text("#problems");
         let shown_text = shown_text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(
-            shown_text.contains(&format!("{cause} {no_leader} {meaning} What to do End the pause")),
-            "{shown_text}"
-        );
+        assert!(shown_text.contains(&format!("{cause} {no_leader} {meaning}")), "{shown_text}");
+        let mut texts = Texts::new("page_outage");
+        texts.add("the problems", shown_text);
         let more = browser.eval("document.querySelector('#problem-list a').getAttribute('href')");
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
         assert_eq!(browser.text("#master"), "none");
-        let summary = browser.text("#summary");
-        assert!(summary.starts_with("✕ Writes are down at 10.0.0.2 · "), "{summary}");
+        texts.add("the summary", browser.text("#summary"));
         node.set_status(|_| {});
         browser.wait_until("document.querySelector('#master').innerText === '10.0.0.1:6379'");
-        assert_eq!(browser.text("#summary"), "✓ Writes work · no problems");
+        texts.add("the summary afterwards", browser.text("#summary"));
         assert_eq!(browser.eval("document.querySelectorAll('#timeline li').length"), 1);
         drop(streams);
         browser.wait_until("document.querySelector('#live').dataset.state === 'live'");
@@ -292,14 +290,15 @@ async fn a_drain_is_called_safe_only_where_the_node_says_so() {
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&node));
         browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
-        for (obstacles, expected) in [
-            (&["", "", ""][..], "yes, any one node at a time"),
-            (&["", ""], "yes, any one node at a time; then only one copy is left"),
-            (&["", "a pause", ""], "yes, except 10.0.0.1 (a pause)"),
-            (&["no master", "no master"], "no: no master"),
-            (&["this", "that"], "no: 10.0.0.1 (that), 10.0.0.2 (this)"),
+        let mut texts = Texts::new("page_drain_advice");
+        for obstacles in [
+            &["", "", ""][..],
+            &["", ""],
+            &["", "a pause", ""],
+            &["no master", "no master"],
+            &["this", "that"],
         ] {
-            assert_eq!(drain_advice(&mut browser, obstacles), expected);
+            texts.add(format!("{obstacles:?}"), drain_advice(&mut browser, obstacles));
         }
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
@@ -319,19 +318,17 @@ async fn a_loss_is_described_correctly() {
             let script = format!("import('/page/model.js').then((it) => it.loss({it}).words)");
             browser.eval(&script).as_str().expect("the result is text").to_owned()
         };
-        assert_eq!(loss_text(TransitionKind::Switchover, Some(0)), "none");
-        assert_eq!(
-            loss_text(TransitionKind::Failover, Some(0)),
-            "none that the old master had reported"
-        );
-        assert_eq!(
-            loss_text(TransitionKind::Failover, None),
-            "unknown to this node: see the page of the leader"
-        );
-        assert_eq!(loss_text(TransitionKind::Leads, None), "none: same master as before");
-        for kind in [TransitionKind::Failover, TransitionKind::Switchover] {
-            let lost = "71234 bytes that the old master had reported and the new one lacks";
-            assert_eq!(loss_text(kind, Some(71_234)), lost);
+        use TransitionKind::{Failover, Leads, Switchover};
+        let mut texts = Texts::new("page_losses");
+        for (kind, bytes) in [
+            (Switchover, Some(0)),
+            (Failover, Some(0)),
+            (Failover, None),
+            (Leads, None),
+            (Failover, Some(71_234)),
+            (Switchover, Some(71_234)),
+        ] {
+            texts.add(format!("{kind:?}, {bytes:?}"), loss_text(kind, bytes));
         }
     });
 }
@@ -341,7 +338,8 @@ async fn the_node_serves_the_documentation_of_a_problem() {
     let node = FakeNode::start();
     let Response { head, body, .. } = get(node.addr, "/help?problem=paused").await;
     assert!(head.contains("content-type: text/plain"), "{head}");
-    assert!(body.starts_with("failovers are paused until") && body.contains("## Pause failovers"));
+    let message = Code::Paused.entry().template.split("{}").next().unwrap_or_default();
+    assert!(body.starts_with(message) && body.contains("## Pause failovers"), "{body}");
     assert_eq!(get(node.addr, "/help?problem=none").await.code, 404);
 }
 
@@ -390,7 +388,11 @@ async fn the_page_has_a_table_of_clients() {
             browser.eval("document.querySelector('#client-list').open = true");
             browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 100"));
             let text = browser.text("#client-list");
-            assert!(text.contains("130 clients: shop 86, jobs 44. 30 are not listed"), "{text}");
+            assert!(
+                text.lines()
+                    .any(|it| it.contains("shop 86, jobs 44") && has_words(it, &["130", "30"])),
+                "{text}"
+            );
             assert!(text.contains("cart <b>"), "a name was interpreted as HTML: {text}");
             let page_width = browser.eval("document.documentElement.scrollWidth");
             assert!(page_width.as_u64().is_some_and(|it| it <= width.into()), "{page_width}");

@@ -9,6 +9,7 @@ use hive_status::problem::{Code, Problem};
 use hive_status::{PeerStatus, ReportedRole, Status};
 use hive_test_support::clock::with_stopped_clock;
 use hive_test_support::settings::follower_status;
+use hive_test_support::snapshots::Texts;
 use tokio::time::advance;
 
 use super::page::diagnoses;
@@ -98,15 +99,18 @@ fn every_role_has_its_name() {
 #[tokio::test]
 async fn a_failing_probe_gives_its_reason() {
     let node = FakeNode::start();
-    let assert_readyz = async |code, text: &str| {
+    let mut texts = Texts::new("readiness");
+    let mut assert_readyz = async |code| {
         let response = get(node.addr, "/readyz").await;
-        assert!(response.code == code && response.body.contains(text), "{response:?}");
+        assert_eq!(response.code, code, "{response:?}");
+        texts.add(code, &response.body);
+        response.body
     };
-    assert_readyz(200, "ok\n").await;
+    assert_readyz(200).await;
     node.set_status(|status| status.readiness.was_current = false);
-    assert_readyz(503, "has not been current").await;
+    assert_readyz(503).await;
     node.set_status(|status| status.readiness.routeless_ms = Some(31_000));
-    assert_readyz(503, "no route to a live master for 31 s\n").await;
+    assert!(assert_readyz(503).await.contains("31 s"));
     assert_eq!(get(node.addr, "/livez").await.code, 200, "a node that is not ready still lives");
 }
 

@@ -10,6 +10,7 @@ use hive_peer::{PeerSettings, codec};
 use hive_test_support::clock::with_stopped_clock;
 use hive_test_support::rng::Rng;
 use hive_test_support::settings::peer_settings;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
@@ -87,9 +88,12 @@ async fn a_node_of_another_hive_is_logged_only_once() {
         assert_eq!(a.next_dial_result(id).await, DialResult::Foreign);
     }
     let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    let description = r#"belongs to the hive \"other\\n\", this is \"test\" (--name), closed"#;
-    let about = format!("event=\"peer_problem\" peer={id} what=\"{description}\" untold=0");
+    let about = format!("event=\"peer_problem\" peer={id} ");
     assert_eq!(log.matches(&about).count(), 1, "{log}");
+    assert_text(
+        "peer_of_another_hive",
+        log.lines().find_map(|it| it.split_once(&about)).unwrap().1,
+    );
     // The second line is from the other node, about this one.
     assert_eq!(log.lines().count(), 2, "{log}");
 }

@@ -6,6 +6,7 @@ use hive_peer::codec;
 use hive_peer::codec::{CodecError, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
 use hive_test_support::peer_decoder;
 use hive_test_support::peer_decoder::Decoded;
+use hive_test_support::snapshots::assert_text;
 use proptest::prelude::*;
 
 use crate::peer::examples;
@@ -254,7 +255,7 @@ fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
     long[at..at + 8].copy_from_slice(&256_u64.to_be_bytes());
     let body = (long.len() - HEADER_LEN) as u32;
     long[4..8].copy_from_slice(&body.to_be_bytes());
-    assert_eq!(codec::decode_frame(&long), Err(CodecError::Malformed("a text is too long")));
+    assert_text("frame_with_a_long_text", codec::decode_frame(&long).unwrap_err());
     assert!(peer_decoder::decode(&long).is_err());
     long[at + 8..].fill(0xff);
     assert!(codec::decode_frame(&long).is_err(), "invalid UTF-8 was accepted");

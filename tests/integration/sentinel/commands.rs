@@ -2,6 +2,7 @@
 
 use hive_secrets::{Keyring, Secrets};
 use hive_sentinel::RedisPasswordCheck;
+use hive_test_support::snapshots::{Texts, assert_text};
 
 use super::harness::{TestSentinel, healthy_topology, topology_without_master};
 
@@ -148,24 +149,21 @@ fn commands_that_change_something_are_refused() {
     let server = TestSentinel::start();
     server.sentinel.publish(healthy_topology(1));
     let mut client = server.client();
-    for (request, suggestion) in [
-        ("failover mymaster", "redis-hive switchover"),
-        ("set mymaster quorum 1", "redis-hive run"),
-        ("config set announce-ip 1.1.1.1", "redis-hive run"),
-        ("monitor x 1.1.1.1 6379 1", "--sentinel-name"),
-        ("remove mymaster", "--sentinel-name"),
-        ("reset *", "redis-hive status"),
-        ("flushconfig", "no configuration on disk"),
-        ("simulate-failure crash-after-election", "redis-hive dev"),
-        ("is-master-down-by-addr 10.0.0.1 6379 0 *", "SENTINEL MASTERS"),
+    let mut texts = Texts::new("sentinel_refusals");
+    for request in [
+        "failover mymaster",
+        "set mymaster quorum 1",
+        "config set announce-ip 1.1.1.1",
+        "monitor x 1.1.1.1 6379 1",
+        "remove mymaster",
+        "reset *",
+        "flushconfig",
+        "simulate-failure crash-after-election",
+        "is-master-down-by-addr 10.0.0.1 6379 0 *",
     ] {
         let received =
             client.send_and_read_until(format!("SENTINEL {request}\r\n").as_bytes(), "\r\n");
-        assert!(
-            received.starts_with("-ERR redis-hive cannot be controlled"),
-            "{request}: {received}"
-        );
-        assert!(received.contains(suggestion), "{request}: {received}");
+        texts.add(request, received.strip_prefix("-ERR ").expect(&received));
     }
     assert!(client.send_and_read_until(b"SHUTDOWN\r\n", "\r\n").starts_with("-ERR"));
     assert!(client.send_and_read_until(b"PUBLISH a b\r\n", "\r\n").starts_with("-ERR"));
@@ -230,8 +228,13 @@ fn the_number_and_length_of_subscriptions_are_limited() {
     let server = TestSentinel::start();
     let mut client = server.client();
     let names: String = (0..65).map(|name| format!(" {name}")).collect();
-    client.send(format!("SUBSCRIBE{names}\r\n").as_bytes());
-    client.read_until(":64\r\n-ERR a client has at most 64 subscriptions");
-    client.send(format!("RESET\r\nPSUBSCRIBE {}\r\n", "x".repeat(257)).as_bytes());
-    client.read_until("+RESET\r\n-ERR a client has at most 64 subscriptions");
+    for (request, before) in [
+        (format!("SUBSCRIBE{names}\r\n"), ":64\r\n-ERR "),
+        (format!("RESET\r\nPSUBSCRIBE {}\r\n", "x".repeat(257)), "+RESET\r\n-ERR "),
+    ] {
+        let received = client
+            .send_and_read_until(format!("{request}RESET\r\nPING\r\n").as_bytes(), "+PONG\r\n");
+        let (_, error) = received.split_once(before).expect(&received);
+        assert_text("sentinel_subscription_limit", error.lines().next().unwrap_or_default());
+    }
 }
