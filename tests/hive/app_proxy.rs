@@ -16,6 +16,7 @@ use hive_test_support::keys::{assert_all_have_keys, put, put_with_retry};
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::{StopOnDrop, exe, raise_open_files, wait_until_frozen};
 use hive_test_support::releases::first_release_exe;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::{Writer, WriterGroup, WriterOptions};
 use hive_test_support::{http, wait};
@@ -120,8 +121,9 @@ fn a_hive_that_began_anew_is_followed() {
     hive.restart(1, NodePart::Redis);
     assert!(hive.wait_until_stable().epoch < old.epoch);
     put(&hive, proxy.addr, "new", "1").expect("the proxy finds the new master");
+    let logged = proxy.log().len();
     (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
-    wait::until("the proxy logs the outage", || proxy.log().contains("no node answers"));
+    wait::until("the proxy logs the outage", || proxy.log()[logged..].contains("route_outdated"));
 }
 
 /// These are the unused connections of an application's pool.
@@ -218,7 +220,7 @@ fn a_node_with_a_longer_timeout_does_not_count_as_silent() {
     let Some(hive) = Hive::with_nodes(1) else { return };
     let proxy = AppProxyProcess::start(&hive, &["--log-level=debug"]);
     put(&hive, proxy.addr, "key", "1").expect("the proxy finds the master");
-    let losses = || proxy.log().matches("a node is lost").count();
+    let losses = || proxy.log().matches(" end=").count();
     // A first attempt to connect may have timed out.
     let earlier = losses();
     wait::holds_for("the node stays connected", Duration::from_secs(4), || losses() == earlier);
@@ -248,15 +250,14 @@ fn routes_need_the_client_secret_and_it_allows_nothing_else() {
         let proxy = AppProxyProcess::start(&hive, &[flag]);
         put(&hive, proxy.addr, "key", "1").expect(flag);
     }
-    for (flags, reason) in [
-        (&[&*wrong][..], "the client secret is not one that"),
-        (&[], "this node wants a client secret"),
-    ] {
+    for (flags, snapshot) in
+        [(&[&*wrong][..], "proxy_with_another_secret"), (&[], "proxy_without_secret")]
+    {
         let proxy = AppProxyProcess::start(&hive, flags);
         let reply = wait::until("clients are refused", || {
             Some(reply_to_ping(&proxy)).filter(|reply| reply.starts_with("-MASTERDOWN"))
         });
-        assert!(reply.contains(reason), "{reply}");
+        assert_text(snapshot, reply);
         wait::until("the refusal is logged once", || {
             proxy.log().matches("clients_refused").count() == 1
         });
@@ -275,7 +276,10 @@ fn clients_are_told_that_the_service_does_not_exist() {
     let reply = wait::until("the error names the service", || {
         Some(reply_to_ping(&proxy)).filter(|reply| reply.contains("no-such-name"))
     });
-    assert!(reply.starts_with("-MASTERDOWN no node is known: --service no-such-name."), "{reply}");
+    assert!(
+        reply.starts_with("-MASTERDOWN ") && reply.contains("--service no-such-name."),
+        "{reply}"
+    );
 }
 
 #[test]
@@ -284,7 +288,7 @@ fn an_address_in_use_is_named() {
     let addr = listener.local_addr().expect("the socket is bound").to_string();
     let mut command = Command::new(exe());
     command.args(["proxy", "--peer", "127.0.0.1", "--listen", &addr]);
-    assert_refused(command, &format!("--listen {addr}: cannot listen: "));
+    assert_refused(command, &format!("--listen {addr}: "));
 }
 
 /// An application that is stopping too may still need its Redis.

@@ -12,6 +12,7 @@ use hive_status::ReportedRole;
 use hive_status::problem::Code;
 use hive_test_support::keys::{missing_keys_at, write_keys};
 use hive_test_support::process::run_for_stdout;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use hive_test_support::{http, wait};
@@ -22,7 +23,7 @@ use crate::helpers::commands::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::bearer;
-use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
+use crate::helpers::problems::{problem_text, read_status, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{
     SLOW_KEY_COUNT, config_set, open, query, query_redis, write_keys_at_once,
 };
@@ -149,8 +150,7 @@ fn the_command_saves_exactly_the_data_from_a_replica() {
     write_mixed_types(&hive, 1);
     let file = hive.dir().join("dump.rdb");
     let args = ["backup", &file.to_string_lossy()];
-    let output = assert_succeeds(cli_command(&hive, master, &args));
-    assert!(output.contains("complete and checked"), "{output}");
+    assert_succeeds(cli_command(&hive, master, &args));
     assert_file_has_mixed_types(&hive, &file, master);
     assert_eq!(hive.info_counter(3 - master, "sync_full"), 1, "the replica was not the source");
 
@@ -204,8 +204,7 @@ fn the_command_saves_the_best_copy_when_the_quorum_is_lost() {
     let file = hive.dir().join("dump.rdb");
     let output =
         assert_succeeds(cli_command(&hive, survivor, &["backup", &file.to_string_lossy()]));
-    let which = format!("the Redis of {}, with 508 keys", hive.redis_addr(survivor).ip());
-    assert!(output.contains(&which), "{output}");
+    assert!(has_words(&output, &[&hive.ip(survivor).to_string(), "508"]), "{output}");
     let _server = hive.start_server_from_file(&file, 200);
     let expected = dump_keys(&hive, survivor);
     assert!(expected.len() == 508 && dump_keys(&hive, 200) == expected, "the file has other data");
@@ -381,5 +380,5 @@ fn a_hanging_directory_is_a_problem_and_another_node_writes() {
         run_for_stdout(Command::new("mkfifo").arg(test_file), b"");
     }
     assert_third_node_writes_instead(&mut hive, &hanging);
-    wait_for_problem(&hive, 1, Code::BackupFails, "the directory does not respond");
+    assert_text("backup_dir_hangs", problem_text(&hive, 1, Code::BackupFails));
 }

@@ -17,6 +17,7 @@ use hive_test_support::namespaces::isolate;
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::{ChildGuard, exe, send_signal, stretched_limits};
 use hive_test_support::servers::find_redis;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use rustix::process::Signal;
 
@@ -136,8 +137,8 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     let Some(mut dev) = DevProcess::start(3) else { return };
     let [write, read] =
         [dev.port, dev.port + 1].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    dev.expect_line(&["write endpoint", &write.to_string()]);
-    dev.expect_line(&["read endpoint", &read.to_string()]);
+    dev.expect_line(&["write", &write.to_string()]);
+    dev.expect_line(&["read", &read.to_string()]);
     let wait_for_reply = |addr, command: &str, expected: &str| {
         wait::until(&format!("{command} returns {expected}"), || {
             let reply =
@@ -157,7 +158,7 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     });
 
     dev.send(&format!("kill {leader}\n"));
-    dev.expect_line(&["killed node", leader]);
+    dev.expect_line(&["killed", leader]);
     wait_for_reply(write, "SET two value", "OK");
     dev.expect_line(&["hive leader"]);
     wait_for_reply(write, "GET one", "value");
@@ -193,15 +194,16 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
         })
     };
     let Some(mut dev) = start("3") else { return };
-    let check = dev.expect_line(&["check a node: "]);
+    let check = dev.expect_line(&["redis-hive check "]);
     run(&["status"], ": healthy");
-    run(&check.split_whitespace().skip(4).collect::<Vec<_>>(), "0 to fix, 0 to think about");
-    run(&["check"], "to ask a running node, use `status`");
+    let args = check.split_whitespace().skip_while(|it| !it.ends_with("redis-hive")).skip(1);
+    run(&args.collect::<Vec<_>>(), "`redis-hive status`");
+    run(&["check"], "`status`");
     dev.send("kill 1\n");
-    run(&["status"], "Writes work. ! 127.0.0.1:6390 has not responded");
-    run(&["explain"], "(asked 127.0.0.2)");
+    run(&["status"], "! 127.0.0.1:6390 ");
+    run(&["explain"], " 127.0.0.2)");
     dev.send("revive 1\n");
-    run(&["explain"], "(asked 127.0.0.1)");
+    run(&["explain"], " 127.0.0.1)");
     run(&["status"], ": healthy");
     dev.send("quit\n");
     dev.assert_clean_exit(&[]);
@@ -311,7 +313,7 @@ fn dev_explains_invalid_commands_and_ends_with_quit() {
     dev.send("fly 1\n");
     dev.expect_line(&["commands:"]);
     dev.send("kill 7\n");
-    dev.expect_line(&["no node 7"]);
+    assert_text("dev_unknown_node", dev.expect_line(&["node 7"]));
     let children = dev.wait_for_children(2);
     dev.send("quit\n");
     dev.assert_clean_exit(&children);
@@ -331,7 +333,8 @@ fn dev_says_why_a_process_has_ended_by_itself() {
     dev.expect_line(&["unexpected argument '--no-such-flag'"]);
     dev.send("kill redis 1\n");
     dev.expect_line(&["node 1", "redis down"]);
-    let ends = dev.output.iter().filter(|line| line.contains("has ended"));
+    let ends =
+        dev.output.iter().filter(|line| line.contains("(exit status") || line.contains("(signal"));
     assert_eq!(ends.count(), 1, "{:#?}", dev.output);
 
     let Some(mut dev) = DevProcess::spawn(|_| command("--shards=3")) else { return };

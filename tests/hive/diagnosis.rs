@@ -5,13 +5,15 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use hive_election::StopObstacle;
 use hive_local::nodes::NodePart;
 use hive_status::TransitionKind;
-use hive_status::problem::Code;
+use hive_status::problem::{Code, Problem};
 use hive_test_support::files::copy_dir;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, run_cli, wait_for_explanation, write_file};
@@ -73,14 +75,16 @@ fn wait_for_output(hive: &Hive, host: u8, args: &[&str], code: i32, parts: &[&st
 fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3");
-    wait_for_output(&hive, 1, &["status", "--before-rollout"], 0, &["no member is missing"]);
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 0, &[]);
 
     hive.delete_pod(3);
     for host in [1, 2] {
-        let parts = ["Writes work. ! n3 is missing", "replicas 1 of 2 in sync"];
+        wait_for_first_problem(&hive, host, Code::MemberMissing);
+        wait_for_status(&hive, host, "writes work", |status| status.is_writable());
+        let parts = ["! n3 ", "1 of 2"];
         wait_for_output(&hive, host, &["status"], 1, &parts);
     }
-    let reason = "--quorum needs 2 nodes, and 1 would be left";
+    let reason = &*StopObstacle::Quorum { left: 1, quorum: 2, is_permanent: false }.to_string();
     wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &[reason]);
     assert_eq!(read_status(&hive, 2).stop.map(|stop| stop.why).as_deref(), Some(reason));
     wait_for_logged_problem(&hive, 1, Code::MemberMissing);
@@ -96,7 +100,7 @@ fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
 fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3:witness");
-    let reason = "--sync-replicas needs 2 copies, and 1 would be left";
+    let reason = &*StopObstacle::Copies { left: 1, needed: 2, is_permanent: true }.to_string();
     wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &["warning: ", reason]);
     wait_for_status(&hive, 3, "only the witness may stop", |status| {
         let mut peers = status.peers.iter().map(|peer| peer.stop.clone().unwrap_or_default());
@@ -106,7 +110,7 @@ fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
 
     // A missing member still refuses the rollout.
     hive.delete_pod(3);
-    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &["could stop all writes"]);
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &["n3"]);
 }
 
 #[test]
@@ -120,12 +124,12 @@ fn after_a_total_stop_the_status_shows_that_writes_wait_for_a_replica() {
     (1..=2).for_each(|host| hive.restart(host, NodePart::Both));
     // A person need not wait until the hive starts by itself.
     wait_for_problem(&hive, 1, Code::StartsSoon, "");
-    wait_for_output(&hive, 1, &["start-without", "n3"], 0, &["has started without"]);
+    wait_for_output(&hive, 1, &["start-without", "n3"], 0, &["n3"]);
     for host in [1, 2] {
-        let parts =
-            ["Writes have been down", "available: 0, needed: 1", "every write waits for 1 replica"];
+        let problem = Problem::new(Code::WritesWait, &[&0, &1]);
         wait_for_status(&hive, host, "there is a master", |status| status.master.is_some());
-        wait_for_output(&hive, host, &["status", "--all"], 1, &parts);
+        wait_for_output(&hive, host, &["status", "--all"], 1, &[&problem]);
+        assert!(!read_status(&hive, host).is_writable());
     }
     wait_for_status(&hive, 1, "only the replica is missing", |status| {
         status.lease_ms.is_some() && status.proxy.requests == 0 && !status.is_writable()
@@ -220,12 +224,17 @@ fn a_failing_disk_is_named_as_the_cause_in_the_status_the_log_and_the_explanatio
     let aof = aof_dir(&hive, master);
     fs::rename(&aof, aof.with_extension("away")).expect("the volume is writable");
     query_redis::<()>(&hive, master, "SET key value");
-    let cause = "stepped down: cannot record its copy on its disk";
+    let change = wait::until("the master has moved", || {
+        let changes = read_status(&hive, master).transitions;
+        changes.into_iter().rfind(|it| it.kind == TransitionKind::Switchover)
+    });
+    let cause = change.why.split(',').next().unwrap_or_default();
+    assert_text("master_cannot_record", cause);
     for host in all_but(master) {
-        let text = wait_for_explanation(&hive, host, &[], &["switchover (automatic)", cause]);
+        let text = wait_for_explanation(&hive, host, &[], &["automatic", cause]);
         assert!(!text.contains("planned"), "{text}");
     }
-    assert!(hive.sidecar_log(master).contains("cannot record its copy on its disk"));
+    assert!(hive.sidecar_log(master).contains(cause));
 }
 
 #[test]
@@ -249,7 +258,7 @@ fn a_node_with_another_password_is_reported_as_such() {
     }
     let mut check = Command::new(exe());
     check.arg("check").args(&hive.sidecar_args(hive.ip(3))[1..]).arg(flag);
-    assert_refused(check, "cannot log in to the Redis of");
+    assert_refused(check, "WRONGPASS");
 
     follow_advice(&mut hive, 1, Code::PeerLogin, |hive| {
         hive.remove(3);
@@ -269,7 +278,6 @@ fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another(
     hive.restart(old, NodePart::Both);
     hive.wait_until_stable();
 
-    let text = wait_for_explanation(&hive, old, &[], &["failover (unplanned) at ", "which saw"]);
     let seen_at = all_but(old).map(|host| {
         let mut changes = read_status(&hive, host).transitions.into_iter();
         changes
@@ -277,8 +285,12 @@ fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another(
             .expect("the node saw the failover")
             .at
     });
-    assert!(seen_at.iter().any(|at| text.contains(&format!("(unplanned) at {at}"))), "{text}");
-    assert!(text.contains(&format!("to {}", hive.redis_addr(new))), "{text}");
+    // Only the journals of the other nodes have the time of the change.
+    let text = wait::until("the old master explains the failover", || {
+        let text = wait_for_explanation(&hive, old, &[], &["failover"]);
+        if seen_at.iter().any(|at| text.contains(at)) { Ok(text) } else { Err(text) }
+    });
+    assert!(text.contains(&hive.redis_addr(new).to_string()), "{text}");
     assert!(!text.contains("just started"), "{text}");
     wait_for_output(&hive, old, &["status"], 0, &[" UTC or earlier"]);
 }

@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
 
+use hive_dataset::import::ImportPhase;
 use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_local::process::ChildProcess;
 use hive_status::problem::Code;
@@ -20,6 +21,7 @@ use hive_test_support::prerequisites::skip;
 use hive_test_support::process::exe;
 use hive_test_support::redis_server::info_value;
 use hive_test_support::servers::{find_redis, find_server, major_version};
+use hive_test_support::snapshots::{Texts, assert_text, has_words, without_numbers};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 use hive_test_support::{http, wait};
@@ -27,16 +29,15 @@ use hive_test_support::{http, wait};
 use crate::helpers::checks::assert_secret_not_leaked;
 use crate::helpers::commands::{
     CliOutput, SECRET, assert_refused, assert_succeeds, hive_with_rescue_dir, import_command,
-    pause_failovers, rescue_dir, restore_command, resume_failovers, run_to_end, sorted_files,
-    start_with_rescue_dir, wait_for_explanation, write_file,
+    pause_failovers, refusal, rescue_dir, restore_command, resume_failovers, run_to_end,
+    sorted_files, start_with_rescue_dir, wait_for_explanation, write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
 use crate::helpers::old_server::{
-    OLD_HOST, OldServer, Relay, assert_cutover_succeeds, bearer, wait_for_import_text,
-    wait_until_following,
+    OLD_HOST, OldServer, Relay, assert_cutover_succeeds, bearer, wait_for_import,
+    wait_for_import_text, wait_until_following,
 };
-use crate::helpers::problems::follow_advice;
-use crate::helpers::problems::wait_for_status;
+use crate::helpers::problems::{follow_advice, wait_for_status};
 use crate::helpers::servers::{
     SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading,
     wait_for_loading_redis, write_keys_at_once,
@@ -73,18 +74,18 @@ fn the_hive_takes_over_while_clients_write() {
     let service = Relay::start(&hive, old.addr);
     let writer = Writer::start(&hive, "meanwhile", &[service.addr]);
     let output = assert_succeeds(import_command(&hive, before.master, &["start", &old.url()]));
-    assert!(output.contains("follows its writes") && !output.contains("log in"), "{output}");
+    assert!(!output.contains("migrate.md"), "clients need no advice about logins: {output}");
     query::<()>(&mut old.connect(), "CLIENT KILL TYPE replica").expect("the old server answers");
     wait::until("the import continues", || {
         old.info_field("connected_slaves").as_deref() == Some("1")
     });
     writer.wait_for(200);
-    wait_for_import_text(&hive, 1, "follows its writes");
+    wait_until_following(&mut hive);
     assert!(hive.still_agrees(&[1, 2, 3], before), "the import has changed the leader");
 
     let output =
         assert_succeeds(import_command(&hive, 1, &["cutover", "--by", "ada", "--reason", "move"]));
-    assert!(output.contains("ada at") && output.contains("Writes waited for"), "{output}");
+    assert_text("cutover", without_numbers(&output));
     service.set_target(hive.write_addr(2));
     old.assert_read_only();
     assert_eq!(old.query("EXISTS old:1"), Ok(true), "the old server still answers reads");
@@ -111,13 +112,13 @@ fn redis_6_0_is_imported_while_clients_write() {
     let writer = Writer::start(&hive, "meanwhile", &[old.addr]);
     assert_succeeds(start_command(&hive, &old.url(), &[]));
     writer.wait_for(100);
-    assert_refused(import_command(&hive, 1, &["cutover", "--hold", "2"]), "leave out --hold");
+    assert_refused(import_command(&hive, 1, &["cutover", "--hold", "2"]), "--hold");
     assert_cutover_fails_with_frozen_redis(&mut hive, &old);
     writer.wait_for(100);
     assert_setting_is_reset(&hive);
 
     let output = assert_cutover_succeeds(&mut hive, &[], &keys);
-    assert!(output.contains("Writes were refused for"), "{output}");
+    assert_text("cutover_without_pause", without_numbers(&output));
     assert_all_have_keys(&mut hive, 1, &writer.stop().acked);
     write_keys(&hive, 1, "new", 10, 1);
     old.assert_read_only();
@@ -129,7 +130,7 @@ fn redis_6_0_is_imported_while_clients_write() {
 fn assert_cutover_fails_with_frozen_redis(hive: &mut Hive, old: &OldServer) {
     let importing_host = wait_until_following(hive);
     hive.freeze(importing_host, NodePart::Redis);
-    assert_refused(import_command(hive, 1, &["cutover"]), "has not taken over");
+    assert_cutover_fails(hive);
     hive.thaw(importing_host, NodePart::Redis);
     old.write("later");
     wait_for_status(hive, importing_host, "Redis answers again", |status| status.redis.up);
@@ -193,25 +194,32 @@ fn an_aborted_import_leaves_both_sides_as_they_were() {
         &["--replace", "--by", "ada", "--reason", "move"],
     ));
     assert_eq!(sorted_files(&rescue_dir(&hive)).len(), 1, "the hive's own data is saved");
-    assert_refused(start_command(&hive, "redis://other", &["--replace"]), "already");
+    let mut texts = Texts::new("aborted_import");
+    texts.add("another import", refusal(start_command(&hive, "redis://other", &["--replace"])));
     // The same command may be repeated, because the first one may have been interrupted.
     let output = assert_succeeds(start_command(&hive, &old.url(), &["--replace"]));
-    assert!(output.contains("runs already") && output.contains("follows its writes"), "{output}");
+    texts.add("the same import", without_numbers(&output));
     assert_has_keys(&hive, 1, &[], &own_keys);
 
     let output =
         assert_succeeds(import_command(&hive, 1, &["abort", "--by", "bob", "--reason", "late"]));
-    assert!(output.contains("keep their data"), "{output}");
-    let expected = ["ada at 127.0.0.1 (move) began to import", "bob at 127.0.0.1 (late) aborted"];
+    texts.add("abort", output);
+    let expected = ["ada at 127.0.0.1 (move)", "bob at 127.0.0.1 (late)"];
     wait_for_explanation(&hive, 1, &[], &expected);
     hive.assert_stable_as(before);
     assert_all_have_keys(&mut hive, 1, &own_keys);
     old.write("later");
     assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
-    assert_refused(import_command(&hive, 1, &["cutover"]), "no import runs");
+    texts.add("cutover", refusal(import_command(&hive, 1, &["cutover"])));
 }
 
 // --- Refusals ---
+
+/// The reason after the result depends on whether the node has already noticed the fault.
+fn assert_cutover_fails(hive: &Hive) {
+    let text = refusal(import_command(hive, 1, &["cutover"]));
+    assert_text("failed_cutover", text.split(": ").nth(1).expect(&text));
+}
 
 #[test]
 fn a_refused_start_names_its_reason_and_changes_nothing() {
@@ -227,18 +235,19 @@ fn a_refused_start_names_its_reason_and_changes_nothing() {
         query::<()>(&mut client, command).expect(command);
     }
     let url_of = |host| format!("redis://{}", hive.redis_addr(host));
-    for (url, reason) in [
-        // The refusal of a replica names its master.
-        (replica.url(), &*old.url()),
-        (url_of(before.master), "belongs to this hive"),
-        (url_of(OLD_HOST + 3), "nothing listens there"),
-        (large.url(), "keys in database 20"),
+    // The refusal of a replica names its master.
+    assert_refused(start_command(&hive, &replica.url(), &[]), &old.url());
+    let mut texts = Texts::new("refused_imports");
+    for (url, case) in [
+        (url_of(before.master), "the own master"),
+        (url_of(OLD_HOST + 3), "a closed port"),
+        (large.url(), "many databases"),
     ] {
-        assert_refused(start_command(&hive, &url, &[]), reason);
+        texts.add(case, refusal(start_command(&hive, &url, &[])));
     }
     let output = run_to_end(start_command(&hive, "redis://:sesame@old", &[]));
     assert!(output.code == Some(64) && output.text.contains("--password-file"), "{output:?}");
-    assert_refused(import_command(&hive, 1, &["status"]), "no import runs");
+    texts.add("status", refusal(import_command(&hive, 1, &["status"])));
     hive.assert_stable_as(before);
     wait::holds_for("the leader stays", Duration::from_millis(500), || {
         hive.still_agrees(&[1, 2], before)
@@ -253,11 +262,11 @@ fn a_refused_cutover_names_its_reason_and_the_old_server_keeps_working() {
     let Some((mut hive, mut old, _)) = start_import(&[]) else { return };
     let before = wait::until("the nodes agree", || hive.agreement(&[1, 2]));
     pause_failovers(&mut hive, 1);
-    assert_refused(import_command(&hive, 1, &["cutover"]), "failovers are paused");
+    assert_text("cutover_during_a_pause", refusal(import_command(&hive, 1, &["cutover"])));
     resume_failovers(&mut hive, 1);
     assert_cutover_fails_with_frozen_redis(&mut hive, &old);
     old.process.kill();
-    assert_refused(import_command(&hive, 1, &["cutover"]), "has not taken over");
+    assert_cutover_fails(&hive);
     assert_succeeds(import_command(&hive, 1, &["abort"]));
     hive.assert_stable_as(before);
 }
@@ -303,12 +312,13 @@ fn a_copy_that_has_skipped_a_write_is_only_taken_with_force() {
         return;
     };
     old.query::<()>("EXTEND skipped value").expect("the old server accepts writes");
-    assert_refused(import_command(&hive, 1, &["cutover"]), "could not execute 1 of");
-    wait_for_import_text(&hive, 1, "could not execute 1 of");
-    assert_refused(import_command(&hive, 1, &["status"]), "has 500 keys");
+    let mut texts = Texts::new("import_with_a_skipped_write");
+    texts.add("cutover", refusal(import_command(&hive, 1, &["cutover"])));
+    wait_for_import_text(&hive, 1, "--force");
+    texts.add("status", refusal(import_command(&hive, 1, &["status"])));
     let keys = [keys, vec![old.write("later")]].concat();
     let output = assert_cutover_succeeds(&mut hive, &["--force"], &keys);
-    assert!(output.contains("The hive lacks writes"), "{output}");
+    texts.add("cutover --force", without_numbers(&output));
     old.assert_read_only();
 }
 
@@ -332,17 +342,18 @@ fn a_server_with_a_password_is_imported_and_the_password_stays_secret() {
         start_command(&hive, &old.url(), &["--password-file", &file])
     };
     assert_refused(start_command(&hive, &old.url(), &[]), "NOAUTH");
-    assert_refused(start_with_password("wrong"), "give its password");
+    let text = refusal(start_with_password("wrong"));
+    assert!(has_words(&text, &["WRONGPASS", "--password-file"]), "{text}");
     // A password on standard input is read like a file, here as Windows saves one.
     let utf16 = format!("\u{feff}{OLD_PASSWORD}\r\n");
     let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let mut start = start_command(&hive, &old.url(), &["--password-file", "-"]);
     start.stdin(fs::File::open(write_file(&hive, "input", utf16)).expect("the file exists"));
     let output = assert_succeeds(start);
-    assert!(output.contains("clients cannot log in at the hive"), "{output}");
+    assert!(output.contains("migrate.md"), "{output}");
     assert_cutover_succeeds(&mut hive, &[], &keys);
     wait::until("the import is logged", || {
-        (1..=2).any(|host| hive.sidecar_log(host).contains("imported the data of another server"))
+        (1..=2).any(|host| hive.sidecar_log(host).contains(r#""event":"imported""#))
     });
     assert_secret_not_leaked(&mut hive, OLD_PASSWORD);
 }
@@ -388,11 +399,10 @@ fn a_server_with_tls_is_imported() {
     let url = format!("rediss://{}:6400", hive.ip(OLD_HOST));
     assert_refused(start_command(&hive, &url, &[]), "--ca-file");
     let other_ca = write_file(&hive, "other.pem", CertificateAuthority::new("other").pem);
-    assert_refused(
-        start_command(&hive, &url, &["--ca-file", &other_ca]),
-        "signed by no CA of --ca-file",
-    );
-    assert_refused(start_command(&hive, &url, &["--ca-file", &ca]), "add the certificate itself");
+    let mut texts = Texts::new("import_with_a_wrong_ca");
+    for file in [&other_ca, &ca] {
+        texts.add(file, refusal(start_command(&hive, &url, &["--ca-file", file])));
+    }
     // The bundle of a system has about this size.
     let other = CertificateAuthority::new("public").pem;
     let bundle = other.repeat(300_000 / other.len()) + &identity.cert;
@@ -428,15 +438,16 @@ fn a_server_is_found_through_its_sentinel() {
     };
     wait::until("the Sentinel watches the server", || is_watched(&mut old.connect()));
     let url_of = |name: &str| format!("redis+sentinel://{ip}:{port}/{name}");
-    assert_refused(start_command(&hive, &url_of("other"), &[]), "knows no master 'other'");
+    let mut texts = Texts::new("import_through_a_sentinel");
+    texts.add("another name", refusal(start_command(&hive, &url_of("other"), &[])));
     let run = |step: &str, passwords: &str| {
         let file = write_file(&hive, "old-password", passwords);
         import_command(&hive, 1, &[step, &url_of("mymaster"), "--password-file", &file])
     };
     let mut sentinel = open(&hive, (ip, port).into());
     query::<()>(&mut sentinel, "ACL SETUSER default >watchword").expect("the Sentinel answers");
-    assert_refused(run("start", OLD_PASSWORD), "as a second line");
-    assert!(assert_succeeds(run("dump", "watchword")).contains("wrote 100 keys"));
+    texts.add("another password", refusal(run("start", OLD_PASSWORD)));
+    assert!(assert_succeeds(run("dump", "watchword")).contains("100 keys"));
     let mut server = old.connect();
     query::<()>(&mut server, &format!("CONFIG SET requirepass {OLD_PASSWORD}"))
         .expect("it answers");
@@ -496,7 +507,7 @@ fn a_managed_server_is_dumped_and_restored() {
     let old = OldServer::start(&hive, debug);
     let set_rules = |rules: &str| old.query::<()>(&format!("ACL SETUSER mover {rules}"));
     set_rules(&format!("on >{OLD_PASSWORD} {rules}")).expect(rules);
-    assert_refused(start_as_mover(&hive, &old), "use `redis-hive import dump`");
+    assert_refused(start_as_mover(&hive, &old), "`redis-hive import dump`");
 
     let (binary_key, value) = (&b"\xff\0 \"a\"\r\nb"[..], vec![0xfe_u8; 200_000]);
     let mut set_binary = redis::cmd("SETEX");
@@ -514,7 +525,7 @@ fn a_managed_server_is_dumped_and_restored() {
         dump
     };
     let restore = |hive: &Hive| restore_command(hive, 1, &file.to_string_lossy(), &["--discard"]);
-    assert!(!assert_succeeds(dump_command(&hive)).contains("no functions"));
+    assert!(!assert_succeeds(dump_command(&hive)).contains("NOPERM"));
     let dumped = hive_redis::rdb::RdbReader::open(fs::File::open(&file).expect("a file"), false);
     let used_memory = dumped.ok().and_then(|it| it.metadata.used_memory);
     assert!(used_memory > Some(100_000), "a hive with too little memory can refuse the file");
@@ -532,10 +543,10 @@ fn a_managed_server_is_dumped_and_restored() {
     let header = |file: &Path| fs::read(file).expect("the file exists")[..9].to_vec();
     let expected_header = header(&file);
     assert!(is_redis_6 || set_rules("-function").is_ok());
-    assert_eq!(assert_succeeds(dump_command(&hive)).contains("no functions"), !is_redis_6);
+    assert_eq!(assert_succeeds(dump_command(&hive)).contains("NOPERM"), !is_redis_6);
     assert_eq!(header(&file), expected_header);
     set_rules("resetkeys ~old:*").expect("the old server answers");
-    assert_refused(dump_command(&hive), "give the user the rights");
+    assert_refused(dump_command(&hive), "docs/operate/migrate.md");
     assert!(matches!(run_to_end(restore(&hive)).code, Some(1..)), "the file is cut");
 }
 
@@ -550,7 +561,10 @@ fn the_way_back_lasts_over_a_restart_of_the_old_server() {
     old.restart();
     let keys = old.fill(10);
     assert_succeeds(start_command(&hive, &old.url(), &[]));
-    assert!(!assert_cutover_succeeds(&mut hive, &[], &keys).contains("until it restarts"));
+    assert_text(
+        "cutover_that_outlasts_a_restart",
+        without_numbers(&assert_cutover_succeeds(&mut hive, &[], &keys)),
+    );
     old.restart();
     old.assert_read_only();
     let page =
@@ -611,7 +625,7 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
     let mut keys = old.fill(10);
     assert_succeeds(start_command(&hive, &old.url(), &[]));
     write_15_megabytes(&old);
-    wait_for_import_text(&hive, 1, "raise it on all nodes");
+    wait_for_import_text(&hive, 1, "maxmemory");
     assert_refused(import_command(&hive, 1, &["cutover"]), "maxmemory");
     keys.push(old.write("later"));
     for host in 1..=2 {
@@ -645,15 +659,19 @@ fn an_import_is_not_denied_while_its_node_is_not_heard() {
     hive.restart(other, NodePart::Sidecar);
     let first_answer = wait::until("the node answers", || {
         let output = run_to_end(import_command(&hive, other, &["status"]));
-        Some(output.unwrapped()).filter(|text| !text.contains("cannot reach"))
+        Some(output).filter(|it| it.code != Some(69))
     });
-    assert!(first_answer.contains("follows its writes"), "{first_answer}");
+    assert!(
+        first_answer.code == Some(0)
+            && first_answer.text.contains(&hive.http_addr(importing_host).to_string()),
+        "{first_answer:?}"
+    );
 
     hive.freeze(importing_host, NodePart::Sidecar);
     let output = run_to_end(import_command(&hive, master, &["cutover"]));
     let (text, frozen) = (output.unwrapped(), hive.http_addr(importing_host).ip().to_string());
     assert_eq!(output.code, Some(1), "{text}");
-    assert!(text.contains(&frozen) && text.contains("could not be asked"), "{text}");
+    assert!(text.contains(&frozen) && text.contains("--http"), "{text}");
 }
 
 /// The importing Redis dies in a first import, and the master in a second one.
@@ -667,7 +685,7 @@ fn deaths_before_the_cutover_lose_nothing() {
     assert_succeeds(start_command(&hive, &old.url(), &[]));
     let importing_host = wait_until_following(&mut hive);
     hive.kill(importing_host, NodePart::Redis);
-    wait_for_import_text(&hive, importing_host, "nothing was imported");
+    assert_eq!(wait_for_import(&mut hive, |it| it.state == ImportPhase::Failed).0, importing_host);
     hive.restart(importing_host, NodePart::Redis);
     hive.assert_stable_as(before);
 
@@ -720,7 +738,9 @@ fn assert_death_in_cutover_is_undone(program: &Path) {
     wait::until("the other nodes agree", || hive.agreement(&survivors));
     assert_all_have_keys(&mut hive, survivors[0], &own_keys);
     assert_eq!(missing_keys_at(&hive, old.addr, &old_keys), [""; 0]);
-    wait_for_import_text(&hive, survivors[0], "accepts writes again");
+    let (_, import) = wait_for_import(&mut hive, |it| it.state == ImportPhase::Failed);
+    assert_text("undone_cutover", &import.text);
+    wait_for_import_text(&hive, survivors[0], &import.text);
 }
 
 /// Requests a cutover at `host`, and causes `fault` when the old server has become a replica.
@@ -788,7 +808,7 @@ fn full_syncs_that_the_old_server_breaks_off_are_reported_and_paused() {
     fs::create_dir(old.dump_file()).expect("the directory is writable");
     let start = start_command(&hive, &old.url(), &[]);
     let start = thread::spawn(move || assert_succeeds(start));
-    wait_for_import_text(&hive, 1, "(attempt 3); it cannot write its RDB file");
+    wait_for_import(&mut hive, |it| has_words(&it.text, &["3", "repl-diskless-sync"]));
     let full_syncs = old.info_field("sync_full").and_then(|count| count.parse::<u32>().ok());
     assert!(full_syncs <= Some(5), "{full_syncs:?} full syncs");
     old.query::<()>("CONFIG SET repl-diskless-sync yes").expect("the old server answers");
@@ -803,8 +823,7 @@ fn the_old_server_restarts() {
     let Some((mut hive, mut old, mut keys)) = start_import(&[]) else { return };
     old.query::<()>("SAVE").expect("the old server saves");
     old.process.kill();
-    let status = wait_for_import_text(&hive, 1, "has been away since");
-    assert!(status.contains("a copy of its data"), "{status}");
+    wait_for_import(&mut hive, |it| it.state == ImportPhase::Following && it.away_since.is_some());
     assert_refused(import_command(&hive, 1, &["cutover"]), "--force");
     old.restart();
     wait_until_following(&mut hive);
@@ -819,11 +838,12 @@ fn the_old_server_restarts() {
 fn the_old_server_returns_without_its_data() {
     let Some((mut hive, mut old, keys)) = start_import(&[]) else { return };
     old.restart();
-    wait_for_import_text(&hive, 1, "it returned with 0 keys, and the copy has 500");
+    wait_for_import(&mut hive, |it| has_words(&it.text, &["0", "500"]));
     let new_keys = write_keys_at_once(&mut old.connect(), "new", 600, 8);
-    assert_refused(import_command(&hive, 1, &["cutover"]), "has lost data");
+    let mut texts = Texts::new("old_server_without_its_data");
+    texts.add("cutover", without_numbers(&refusal(import_command(&hive, 1, &["cutover"]))));
     let output = assert_cutover_succeeds(&mut hive, &["--force", "--by", "ada"], &keys);
-    assert!(output.contains("took no part"), "{output}");
+    texts.add("cutover --force", without_numbers(&output));
     assert_eq!(missing_keys_at(&hive, old.addr, &new_keys), [""; 0]);
 }
 
@@ -845,7 +865,7 @@ fn the_old_server_dies_while_its_copy_is_loaded() {
     wait_for_loading_redis(&hive, &[importing_host]);
     old.process.kill();
     start.join().expect("the import has begun");
-    wait_for_import_text(&hive, 1, "has a copy of its data");
+    wait_for_import(&mut hive, |it| it.state == ImportPhase::Following && it.away_since.is_some());
     assert_cutover_succeeds(&mut hive, &["--force"], &keys);
 }
 
@@ -872,7 +892,7 @@ fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
     });
     fs::remove_file(old.dump_file()).expect("the file exists");
     old.restart();
-    wait_for_import_text(&hive, 1, "it returned with 0 keys, and the copy has 501");
+    wait_for_import(&mut hive, |it| has_words(&it.text, &["0", "501"]));
     assert_cutover_succeeds(&mut hive, &["--force"], &keys);
 }
 
@@ -888,7 +908,7 @@ fn an_old_server_that_returns_in_a_newer_version_does_not_destroy_the_copy() {
     old.process.kill();
     let newer = OldServer::start_program(&hive, &newer_program, OLD_HOST, &[]);
     newer.fill(600);
-    wait_for_import_text(&hive, 1, "use the same version in the hive");
+    wait_for_import_text(&hive, 1, &newer.info_field("redis_version").expect("a version"));
     // A replica asks for data once a second.
     wait::holds_for("no full sync is requested", Duration::from_secs(3), || {
         newer.info_field("sync_full").as_deref() == Some("0")

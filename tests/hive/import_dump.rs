@@ -9,9 +9,10 @@ use hive_redis::rdb::RdbReader;
 use hive_test_support::process::exe;
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server};
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 
-use crate::helpers::commands::run_to_end;
+use crate::helpers::commands::{refusal, run_to_end};
 use crate::helpers::hive::Hive;
 use crate::helpers::old_server::Relay;
 use crate::helpers::servers::write_keys_at_once;
@@ -77,7 +78,7 @@ fn a_dump_waits_for_its_reader_and_reports_evictions() {
         server.query(&["SETRANGE", &format!("new:{number}"), "200000", "x"]);
     }
     let text = assert_whole_file(child.wait_with_output().expect("the command ends"), 1);
-    assert!(text.contains("the server evicted"), "{text}");
+    assert!(text.contains("maxmemory"), "{text}");
 }
 
 /// Without `PEXPIRETIME`, which Redis 6.2 lacks, the time that a key has left must do.
@@ -117,7 +118,11 @@ fn small_keys_are_read_by_hundreds_with_progress() {
     let counter = Arc::clone(&replies);
     relay.before_each_reply(move || _ = counter.fetch_add(1, Ordering::Relaxed));
     let text = dump(relay.addr);
-    assert!(text.contains("read 50 % of 10000 keys") && text.contains("wrote 10000"), "{text}");
+    assert!(
+        text.contains("50 %")
+            && text.lines().any(|it| !it.contains('%') && has_words(it, &["10000"])),
+        "{text}"
+    );
     // The relay may pass the replies of one round trip on in several parts.
     let replies = replies.load(Ordering::Relaxed);
     assert!(replies < 300, "{replies} replies");
@@ -137,29 +142,25 @@ fn only_the_master_of_a_cluster_with_one_shard_is_dumped() {
     first.query(&["CLUSTER", "MEET", &second.addr.ip.to_string(), &second.addr.port.to_string()]);
     wait::until("the cluster works", || first.try_query(&["SET", "a", "1"]).is_ok());
     first.query(&["SET", "b", "2"]);
-    assert!(dump(first.addr).contains("wrote 2 keys"));
+    assert!(dump(first.addr).contains(" 2 keys"));
 
-    let wait_for_refusal = |server: &RedisServer, reason: &str| {
-        wait::until(reason, || {
-            let output = run_to_end(dump_command(server.addr));
-            if output.code == Some(1) && output.text.contains(reason) {
-                Ok(())
-            } else {
-                Err(output.text)
-            }
-        });
-    };
-    wait_for_refusal(&second, "name the master of this cluster");
+    wait::until("the second node names the master", || {
+        let output = run_to_end(dump_command(second.addr));
+        output.code == Some(1) && output.text.contains(&first.addr.to_string())
+    });
     let id: String = redis::from_redis_value(second.query(&["CLUSTER", "MYID"])).expect("an id");
     wait::until("a slot is moved", || {
         first.try_query(&["CLUSTER", "SETSLOT", "0", "NODE", &id]).is_ok()
     });
-    wait_for_refusal(&first, "only a part of the keys");
+    wait::until("the cluster has two shards", || {
+        format!("{:?}", first.query(&["CLUSTER", "INFO"])).contains("cluster_size:2")
+    });
+    assert_text("dump_of_one_shard", refusal(dump_command(first.addr)));
 }
 
 #[test]
 fn a_file_that_only_valkey_loads_is_announced_first() {
     let Some(binary) = find_server("valkey") else { return };
     let text = dump(RedisServer::start(&binary, &[]).addr);
-    assert!(text.lines().next().is_some_and(|line| line.contains("only Valkey 9")), "{text}");
+    assert!(text.lines().next().is_some_and(|line| line.contains("Valkey 9")), "{text}");
 }

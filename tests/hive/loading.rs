@@ -215,9 +215,9 @@ fn a_new_node_refuses_a_default_user_that_cannot_replay_and_a_person_can_accept_
     };
     restrict(&mut hive);
     start_members(&mut hive, 1);
-    wait_for_problem(&hive, 1, Code::ReplayDenied, "with '~* &* +@all'");
+    wait_for_problem(&hive, 1, Code::ReplayDenied, "'~* &* +@all'");
     wait_for_problem(&hive, 1, Code::WaitsForDisks, "n1");
-    assert_refused(check_command(&hive, 1), "with '~* &* +@all'");
+    assert_refused(check_command(&hive, 1), "'~* &* +@all'");
     follow_advice(&mut hive, 1, Code::ReplayDenied, |hive| {
         restart_all(hive, 1, |hive| hive.options_mut().redis_args = all_rights.clone());
     });

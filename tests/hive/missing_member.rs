@@ -8,13 +8,14 @@ use hive_status::problem::Code;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
+use hive_test_support::snapshots::has_words;
 use hive_test_support::wait;
 
 use crate::helpers::commands::{run_cli, secret_flag, wait_for_explanation};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but};
 use crate::helpers::problems::{
-    follow_advice, read_status, wait_for_first_problem, wait_for_logged_problem, wait_for_problem,
-    wait_until_healthy,
+    follow_advice, problem_text, read_status, wait_for_first_problem, wait_for_logged_problem,
+    wait_for_problem, wait_until_healthy,
 };
 use crate::helpers::servers::{ENDLESS_SAVES, query_redis};
 use crate::helpers::volumes::{
@@ -113,11 +114,12 @@ fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() 
     for host in present {
         wait_for_first_problem(&hive, host, Code::StartsSoon);
         let status = run_cli(&hive, host, &["status"]).unwrapped();
+        let problem = problem_text(&hive, host, Code::StartsSoon);
         let names_wait =
-            status.contains(&format!(" s, without the volume of n{missing}. Available"));
+            has_words(&problem, &["s", &format!("n{missing}")]) && status.contains("[starts-soon]");
         assert!(names_wait && !status.contains("start-without"), "{status}");
         let explanation = run_cli(&hive, host, &["explain"]).unwrapped();
-        assert!(explanation.contains("Cause: the hive starts by itself in "), "{explanation}");
+        assert!(explanation.contains("[starts-soon]"), "{explanation}");
         wait_for_logged_problem(&hive, host, Code::StartsSoon);
     }
     hive.wait_until_stable_for(WAIT_FOR_MEMBERS + LONG_TIMEOUT);
@@ -221,8 +223,11 @@ fn assert_status_names_the_missing_member(has_volumes: bool, role: Role) {
     }
     for host in present {
         wait_for_first_problem(&hive, host, Code::WaitsForMembers);
-        wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("waits for n{dead}: "));
-        wait_for_problem(&hive, host, Code::WaitsForMembers, "is new or has restarted");
+        wait_for_problem(&hive, host, Code::WaitsForMembers, &format!("n{dead}: "));
+        wait::until("the restarted node is named", || {
+            let text = problem_text(&hive, host, Code::WaitsForMembers);
+            present.iter().any(|it| has_words(&text, &[&hive.ip(*it).to_string()]))
+        });
     }
     follow_advice(&mut hive, present[0], Code::WaitsForMembers, |hive| {
         hive.start_with(4, &[&format!("--member-name=n{dead}")], &[]);

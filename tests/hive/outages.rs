@@ -48,14 +48,16 @@ fn record_outage(hive: &mut Hive, problem: Code) -> Scrape {
     let client = hive.login().with_timeout(Duration::from_millis(200));
     let write = client.connect(hive.write_addr(host));
     assert!(write.and_then(|mut it| query::<()>(&mut it, "SET key value")).is_err());
-    for (command, cause) in [("status", ". ! "), ("explain", ". Cause: ")] {
+    for command in ["status", "explain"] {
         wait::until(&format!("{command} begins with the outage, and names its cause"), || {
-            let code = read_status(hive, host).diagnosis.first().map(|it| it.code.clone());
+            let status = read_status(hive, host);
+            let code = status.diagnosis.first().map(|it| it.code.clone());
             let text = run_cli(hive, host, &[command]).unwrapped();
-            let is_right = text.starts_with("Writes have been down for ")
-                && text.contains(&format!(" at {}{cause}", node_name(hive, host)))
-                && text.contains(&format!("[{}]", code.unwrap_or_default()))
-                && !text.contains("The leader is");
+            // Only the headline of an outage names the node.
+            let headline = text.split(". ").next().unwrap_or_default();
+            let is_right = status.last_outage.is_some_and(|it| it.until.is_none())
+                && headline.contains(&node_name(hive, host).to_string())
+                && text.contains(&format!("[{}]", code.unwrap_or_default()));
             if is_right { Ok(()) } else { Err(text) }
         });
     }
@@ -148,7 +150,10 @@ fn every_outage_of_the_durable_mode_is_reported_and_a_failover_raises_no_alert()
     replay.expect_alert("no quorum", OUTAGE_ALERT, OUTAGE_SECONDS, [&before, &during, &before]);
     hive.thaw(other, NodePart::Sidecar);
     hive.wait_until_stable_for(LONG_TIMEOUT);
-    wait_for_explanation(&hive, survivor, &[], &["Writes work. ", " writes went down for "]);
+    let ended = wait::until("the outage is over", || {
+        read_status(&hive, survivor).last_outage.filter(|it| it.until.is_some())
+    });
+    wait_for_explanation(&hive, survivor, &[], &[&ended.since]);
     wait_for_status(&hive, survivor, "the journal has the whole wait of the clients", |status| {
         let waited_us = status.transitions.iter().filter_map(|it| it.held_us).max();
         waited_us >= status.last_outage.as_ref().map(|it| it.ms * 1000)

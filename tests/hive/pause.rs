@@ -57,7 +57,7 @@ fn a_pause_ends_by_itself_without_its_leader() {
     let followers = all_but(before.leader);
     // A short pause might be over before the test has seen it, so a long one comes first.
     let output = assert_succeeds(cli_command(&hive, before.leader, &["pause", "--for", "1h"]));
-    assert!(output.contains("paused for 60 min"), "{output}");
+    assert!(output.contains("60 min"), "{output}");
     wait_for_pause(&mut hive, true);
     let long_ends = followers.map(|host| read_status(&hive, host).pause_ends.expect("an end"));
 

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use hive_local::nodes::NodePart;
-use hive_status::ReportedRole;
-use hive_status::TransitionKind;
-use hive_status::problem::Code;
+use hive_status::problem::{Code, Problem};
+use hive_status::{ReportedRole, TransitionKind};
 use hive_test_support::hive::HiveOptions;
 use hive_test_support::keys::{
     assert_all_have_keys, assert_has_keys, put, put_with_retry, write_keys,
 };
 use hive_test_support::process::exe;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
 
@@ -77,7 +77,10 @@ fn two_nodes_and_a_witness_survive_the_loss_of_one_but_not_of_two() {
     let before = hive.wait_until_stable();
     assert_eq!(read_status(&hive, WITNESS).role, ReportedRole::Witness);
     let status = run_cli(&hive, WITNESS, &["status", "--all"]);
-    assert!(status.text.contains("none: a witness"), "{status:?}");
+    assert_text(
+        "witness_redis",
+        status.text.lines().rfind(|it| it.trim_start().starts_with("redis ")).expect(&status.text),
+    );
     // Replication is asynchronous, so only writes that the replica has confirmed must survive.
     let mut keys = write_keys(&hive, WITNESS, "through-witness", 1, 1);
     for lost in [before.leader, WITNESS, 3 - before.leader] {
@@ -236,7 +239,12 @@ fn the_min_replicas_of_redis_itself_is_awaited_and_reported() {
     }
     writer.stop().assert_no_errors();
     hive.kill(3 - agreed.master, NodePart::Both);
-    wait_for_problem(&hive, agreed.master, Code::NoReplicas, "it has 0, and a write needs 1");
+    wait_for_problem(
+        &hive,
+        agreed.master,
+        Code::NoReplicas,
+        &Problem::new(Code::NoReplicas, &[&0, &1]),
+    );
 }
 
 /// The restarted sidecar finds the 2 of the flag in Redis, and must still know the user's 1.
@@ -253,7 +261,7 @@ fn the_flag_never_lowers_min_replicas_below_the_configuration_of_redis() {
     let master = hive.wait_until_stable().master;
     wait_for_min_replicas(&hive, master, "2");
     all_but(master).into_iter().for_each(|host| hive.kill(host, NodePart::Both));
-    wait_for_problem(&hive, master, Code::NoReplicas, "it has 0, and a write needs 1");
+    wait_for_problem(&hive, master, Code::NoReplicas, &Problem::new(Code::NoReplicas, &[&0, &1]));
     wait_for_min_replicas(&hive, master, "1");
 }
 

@@ -106,9 +106,9 @@ fn an_outage_in_the_middle_of_an_upgrade_erases_no_volume() {
     let older = std::mem::replace(&mut hive.options_mut().redis_server, newer);
     hive.restart(master, NodePart::Both);
     hive.options_mut().redis_server = older;
-    wait_for_problem(&hive, master, Code::CopyFormat, "the master with version 8.8.");
+    wait_for_problem(&hive, master, Code::CopyFormat, " 8.8.");
     for replica in replicas {
-        wait_for_problem(&hive, replica, Code::CopyFormat, "cannot load a copy of Redis 8.8.");
+        wait_for_problem(&hive, replica, Code::CopyFormat, "Redis 8.8.");
         assert!(hive.info_field(replica, "db0").is_some(), "node {replica} has flushed");
     }
     lose_volume(&mut hive, master);

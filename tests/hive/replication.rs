@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hive_local::nodes::{NodePart, REDIS_PORT};
-use hive_status::problem::Code;
+use hive_status::problem::{Code, Problem};
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
 use hive_test_support::servers::find_server;
 use hive_test_support::wait;
@@ -73,7 +73,12 @@ fn a_replica_that_cannot_load_the_copy_stays_detached_while_writes_continue() {
     put(&hive, hive.write_addr(1), "kept", "value").expect("the master takes the value");
     hive.options_mut().redis_server = older;
     hive.start(2);
-    wait_for_problem(&hive, 2, Code::CopyFormat, "Redis 6.2.6 cannot load a copy of Redis 8.8.0");
+    wait_for_problem(
+        &hive,
+        2,
+        Code::CopyFormat,
+        &Problem::new(Code::CopyFormat, &[&"Redis 6.2.6", &"Redis 8.8.0"]),
+    );
     let is_detached = || hive.info_field(2, "master_port").as_deref() == Some("1");
     wait::until("the replica is detached", is_detached);
     let writer = Writer::start(&hive, "meanwhile", &[hive.write_addr(2)]);

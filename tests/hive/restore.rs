@@ -12,18 +12,21 @@ use hive_status::problem::Code;
 use hive_test_support::agreement::Agreement;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
+use hive_test_support::snapshots::{Texts, assert_text, without_numbers};
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 
 use crate::helpers::checks::assert_lacks_keys;
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir, rescue_dir,
-    restore_command, run_to_end, sorted_files, take_backup, wait_for_explanation, write_file,
+    assert_refused, assert_succeeds, cli_command, create_dir, hive_with_rescue_dir, refusal,
+    rescue_dir, restore_command, run_to_end, sorted_files, take_backup, wait_for_explanation,
+    write_file,
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS, all_but};
 use crate::helpers::old_server::OldServer;
 use crate::helpers::problems::{
-    follow_advice, wait_for_first_problem, wait_for_problem, wait_for_status,
+    follow_advice, logged_values, problem_text, wait_for_first_problem, wait_for_problem,
+    wait_for_status,
 };
 use crate::helpers::servers::{
     SILENT_LOAD_REASON, SLOW_KEY_COUNT, config_set, open, query, query_redis, slow_down_loading,
@@ -41,8 +44,7 @@ fn all_nodes_take_the_file_while_clients_write_and_the_old_data_is_saved() {
     let old_keys = write_keys(&hive, 1, "old", 300, 2);
     let writer = Writer::start(&hive, "meanwhile", &[1, 2, 3].map(|host| hive.write_addr(host)));
     let output = assert_succeeds(restore_command(&hive, before.master, &file, &[]));
-    assert!(output.contains("restored dump.rdb"), "{output}");
-    assert!(output.contains("data from before is in"), "{output}");
+    assert!(output.contains("dump.rdb") && output.contains("/rescued/"), "{output}");
     assert_ne!(hive.wait_until_stable_for(LONG_TIMEOUT).master, before.master);
     writer.wait_for(50);
     let acked = writer.stop().acked;
@@ -76,27 +78,28 @@ fn a_refused_restore_names_its_reason_and_changes_nothing() {
     );
     let mut unauthorized = restore_command(&hive, 1, &file, &[]);
     unauthorized.env("HIVE_SECRET", "another-secret-that-is-wrong");
-    assert_refused(unauthorized, "needs the secret");
+    assert_refused(unauthorized, "--secret-file");
 
     let valid = fs::read(&file).expect("the backup is readable");
     let mut damaged = valid.clone();
     damaged[valid.len() / 2] ^= 1;
-    for (contents, reason) in [
-        (&damaged[..], "checksum"),
-        (&valid[..valid.len() - 20], "end is missing"),
-        (b"GIF89a, and more", "not an RDB file"),
+    let mut texts = Texts::new("damaged_files");
+    for (contents, case) in [
+        (&damaged[..], "a changed bit"),
+        (&valid[..valid.len() - 20], "a cut file"),
+        (b"GIF89a, and more", "an image"),
     ] {
         let bad_file = write_file(&hive, "bad.rdb", contents);
-        assert_refused(restore_command(&hive, 1, &bad_file, &[]), reason);
+        texts.add(case, refusal(restore_command(&hive, 1, &bad_file, &[])));
         // A pipe cannot be checked in advance.
         let mut piped = restore_command(&hive, 1, "-", &[]);
         feed(&mut piped, contents.to_vec());
-        assert_refused(piped, reason);
+        texts.add(format!("{case} in a pipe"), refusal(piped));
         // The command finds the damage itself, and may end before the node has noticed that.
         for host in [1, 2] {
             wait::until("the node takes the next request", || {
                 let other_hive = cli_command(&hive, host, &["restore", &file, "--hive", "another"]);
-                run_to_end(other_hive).unwrapped().contains("not 'another'")
+                run_to_end(other_hive).unwrapped().contains("'another'")
             });
         }
         hive.wait_until_stable();
@@ -107,7 +110,7 @@ fn a_refused_restore_names_its_reason_and_changes_nothing() {
     let (reader, mut writer) = io::pipe().expect("a pipe");
     piped.stdin(reader);
     let feeder = thread::spawn(move || writer.write_all(&vec![0; 1 << 20]).map(|()| writer));
-    assert_refused(piped, "not 'another'");
+    assert_refused(piped, "'another'");
     feeder.join().expect("no panic").expect("the command has read its input");
 
     set_maxmemory(&hive, 500_000);
@@ -165,16 +168,16 @@ fn files_are_restored_as_people_have_them() {
     let files =
         if dir.exists() { sorted_files(&dir) } else { vec![dir.with_file_name("appendonly.aof")] };
     for file in files.iter().filter(|file| file.metadata().is_ok_and(|it| it.len() > 0)) {
-        assert_refused(restore_command(&hive, 1, &file.to_string_lossy(), &[]), "append-only file");
+        assert_refused(restore_command(&hive, 1, &file.to_string_lossy(), &[]), "appendonly yes");
     }
 
     // A replica of Valkey 9.1 keeps the file of a full sync as its base, without the mark of one.
     let unmarked = fs::read(old.dump_file()).expect("a file");
     let unmarked = write_file(&hive, "appendonly.aof.2.base.rdb", unmarked);
-    assert_refused(restore_command(&hive, 1, &unmarked, &[]), "append-only file");
+    assert_refused(restore_command(&hive, 1, &unmarked, &[]), "appendonly yes");
     let mut redirected = restore_command(&hive, 1, "-", &[]);
     redirected.stdin(fs::File::open(&unmarked).expect("a file"));
-    assert_refused(redirected, "append-only file");
+    assert_refused(redirected, "appendonly yes");
     assert_succeeds(restore_command(&hive, 1, &unmarked, &["--force"]));
     hive.wait_until_stable_for(LONG_TIMEOUT);
 
@@ -267,9 +270,10 @@ fn a_restore_whose_command_is_ended_does_not_complete() {
         return;
     };
     command.kill().and_then(|()| command.wait()).expect("the command runs");
-    wait::until("the node ends the restore", || {
-        hive.sidecar_log(loading_host).contains("the client has left")
+    let reason = wait::until("the node ends the restore", || {
+        logged_values(&hive, loading_host, "restore_failed", "reason").pop()
     });
+    assert_text("restore_without_client", reason);
     all_but(before.master).into_iter().for_each(|host| speed_up_loading(&hive, host));
     hive.assert_stable_as(before);
     assert_all_have_keys(&mut hive, before.leader, &old_keys);
@@ -321,9 +325,7 @@ fn a_restored_master_without_a_replica_loses_to_later_writes() {
     hive.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut hive, other, &keys);
     assert_eq!(output.code, Some(1), "{output:?}");
-    for expected in ["writes will wait", "nothing was restored", "is rescued"] {
-        assert!(output.unwrapped().contains(expected), "{output:?}");
-    }
+    assert_text("restore_that_is_undone", without_numbers(&output.result()));
     let is_rescued = (201..).zip(sorted_files(&hive.dir().join("lost"))).any(|(host, file)| {
         let _server = hive.start_server_from_file(&file, host);
         missing_keys_at(&hive, hive.redis_addr(host), &restored_keys).is_empty()
@@ -358,7 +360,7 @@ fn an_empty_hive_names_the_path_that_it_cannot_read() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };
     let missing = hive.dir().join("dmp.rdb");
     hive.start_with(1, &["--restore-from", &missing.to_string_lossy()], &[]);
-    wait_for_problem(&hive, 1, Code::BackupAwaited, "dmp.rdb cannot be read");
+    assert_text("restore_from_a_missing_file", problem_text(&hive, 1, Code::BackupAwaited));
 }
 
 #[test]

@@ -265,7 +265,7 @@ fn roll_out_until_the_last_pod_is_away() -> Option<Hive> {
         hive.wait_until_stable_for(LONG_TIMEOUT);
     }
     hive.delete_pod(3);
-    wait_for_problem(&hive, 11, Code::SyncPending, " s at the latest, writes wait for them");
+    wait_for_problem(&hive, 11, Code::SyncPending, " s ");
     Some(hive)
 }
 

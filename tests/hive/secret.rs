@@ -6,13 +6,16 @@ use hive_status::PeerStatus;
 use hive_status::problem::Code;
 use hive_test_support::files::SecretMount;
 use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, write_keys};
+use hive_test_support::snapshots::{Texts, has_words};
 use hive_test_support::wait;
 use hive_test_support::writer::WriterGroup;
 
 use crate::helpers::checks::{assert_failover_works, assert_secret_not_leaked};
 use crate::helpers::commands::{SECRET, secret_flag, write_file};
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG};
-use crate::helpers::problems::{read_status, wait_for_first_problem, wait_for_status};
+use crate::helpers::problems::{
+    problems_with, read_status, wait_for_first_problem, wait_for_status,
+};
 
 const NEW_SECRET: &str = "new-battery-staple-of-this-hive";
 
@@ -65,16 +68,21 @@ fn nodes_without_the_secret_are_refused() {
     let other_secret = write_file(&hive, "other-secret", NEW_SECRET);
     hive.start(4);
     hive.start_with(5, &["--secret-file", &other_secret], &[]);
-    // All four have the same event, so only the sentences tell them apart.
-    for (host, reason) in [
-        (4, "has a secret and this hive has none"),
-        (5, "has another secret (--secret-file) or another --name"),
-        (before.leader, "has no secret, as this hive has"),
-        (before.leader, "has another secret"),
+    // All four have the same code, so only the sentences tell them apart.
+    let mut texts = Texts::new("peers_with_other_secrets");
+    for (host, peer, case) in [
+        (4, before.leader, "at the node without a secret"),
+        (5, before.leader, "at the node with another secret"),
+        (before.leader, 4, "about the node without a secret"),
+        (before.leader, 5, "about the node with another secret"),
     ] {
-        wait::until(&format!("node {host} logs {reason:?}"), || {
-            hive.sidecar_log(host).contains(reason)
+        let problem = wait::until(case, || {
+            let status = read_status(&hive, host);
+            let mut problems = problems_with(&status, Code::PeerRefused).map(|it| it.text.clone());
+            problems.find(|it| has_words(it, &[&hive.ip(peer).to_string()]))
         });
+        wait::until("the problem is logged", || hive.sidecar_log(host).contains(&problem));
+        texts.add(case, problem);
     }
     for host in [before.leader, 5] {
         wait_for_first_problem(&hive, host, Code::PeerRefused);

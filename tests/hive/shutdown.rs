@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, all_but};
-use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
+use crate::helpers::problems::{logged_values, read_status, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{open, query, write_keys_at_once};
 
 /// Makes the full sync of 2,500 keys last longer than the `--drain-timeout` of one second.
@@ -107,7 +108,10 @@ fn the_last_copy_ends_with_a_warning_if_no_node_copies_it() {
     let signalled_at = Instant::now();
     hive.stop_gracefully(1, NodePart::Sidecar);
     assert!(signalled_at.elapsed() >= Duration::from_secs(1), "the node did not wait");
-    assert!(hive.sidecar_log(1).contains("stopping without a successor"));
+    assert_text(
+        "stop_without_successor",
+        logged_values(&hive, 1, "warning", "reason").pop().expect("a warning"),
+    );
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn a_second_sigterm_ends_the_last_copy() {
     let Some(mut hive) = single_node_with_data(&flags) else { return };
     hive.send_sigterm(1);
     wait_for_problem(&hive, 1, Code::Stopping, "");
-    assert!(read_status(&hive, 1).change.contains("keeps running"));
+    assert_text("last_copy_stays", read_status(&hive, 1).change);
     hive.stop_gracefully(1, NodePart::Sidecar);
     assert!(hive.sidecar_log(1).contains("stop_forced"));
 }

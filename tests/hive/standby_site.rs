@@ -9,6 +9,7 @@ use hive_status::RouteKind;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::releases::first_release_exe;
+use hive_test_support::snapshots::{Texts, assert_text};
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 
@@ -21,11 +22,11 @@ use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, SHORT_PEER_TIMEOUT, SHORT_PEER_TIMEOUT_FLAG, all_but,
 };
 use crate::helpers::old_server::{
-    OLD_HOST, assert_cutover_succeeds, wait_for_import_text, wait_until_following,
+    OLD_HOST, assert_cutover_succeeds, wait_for_import, wait_for_import_text, wait_until_following,
 };
 use crate::helpers::problems::{
-    follow_advice, has_problem, read_status, wait_for_first_problem, wait_for_status,
-    wait_until_healthy,
+    follow_advice, has_problem, problems_with, read_status, wait_for_first_problem,
+    wait_for_status, wait_until_healthy,
 };
 use crate::helpers::servers::{first_reply_line, query_redis};
 
@@ -49,12 +50,20 @@ fn reply_to_write(hive: &Hive, host: u8) -> Option<String> {
 /// Waits until a node answers a write with a line that contains `expected`. It must not acknowledge
 /// a write before that.
 #[track_caller]
-fn wait_for_reply_to_write(hive: &Hive, host: u8, expected: &str) {
-    wait::until(&format!("node {host} answers a write with {expected:?}"), || {
-        let reply = reply_to_write(hive, host).unwrap_or_default();
-        assert!(reply != "+OK" || expected == "+OK", "node {host} has accepted a write");
-        reply.contains(expected)
+fn wait_until_writable(hive: &Hive, host: u8) {
+    wait::until("a write is accepted", || reply_to_write(hive, host).as_deref() == Some("+OK"));
+}
+
+/// Waits until a node refuses clients, and compares its reply with a snapshot.
+#[track_caller]
+fn wait_for_refusal(hive: &Hive, host: u8, snapshot: &str) {
+    let reply = wait::until(&format!("node {host} refuses clients"), || {
+        let refuses = read_status(hive, host).route == RouteKind::Refuse;
+        let reply = reply_to_write(hive, host);
+        assert_ne!(reply.as_deref(), Some("+OK"), "node {host} has accepted a write");
+        reply.filter(|_| refuses)
     });
+    assert_text(snapshot, reply);
 }
 
 /// Another node continues the copy when one dies. The promotion loses no write, the first site
@@ -66,8 +75,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     let before = first.wait_until_stable();
     let mut site = start_standby_site(&first, 3);
     wait_until_healthy(&site, &[1, 2, 3]);
-    wait_for_reply_to_write(&site, 1, "standby site");
-    assert_eq!(read_status(&site, 1).route, RouteKind::Refuse);
+    wait_for_refusal(&site, 1, "write_at_a_standby_site");
     let killed = wait_until_following(&mut site);
     site.kill(killed, NodePart::Both);
     wait_until_following(&mut site);
@@ -79,7 +87,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     assert_succeeds(import_command(&site, survivor, &["cutover", "--by", "ada"]));
     writer.wait_for(200);
     let keys = writer.stop().acked;
-    wait_for_reply_to_write(&first, 2, "another hive has taken over");
+    wait_for_refusal(&first, 2, "write_after_a_handover");
     wait_for_status(&first, 2, "the refusal is reported", |status| {
         status.route == RouteKind::Refuse && has_problem(status, Code::ClientsRefused)
     });
@@ -89,7 +97,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     let promoted = site.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut site, killed, &keys);
     // This node was dead during the promotion, so it has to ask the others.
-    wait_for_explanation(&site, killed, &[], &["Imported", ": ada at ", "imported redis:"]);
+    wait_for_explanation(&site, killed, &[], &[": ada ", " redis://"]);
     // Even without keys, and after a failover, the site does not become a standby site again.
     query_redis::<()>(&site, promoted.master, "FLUSHALL");
     site.kill(promoted.master, NodePart::Both);
@@ -103,11 +111,11 @@ fn a_standby_site_takes_over_from_a_running_hive() {
         Some("+OK"),
         "the first site has a master"
     );
-    assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
+    assert_refused(cli_command(&first, other, &["resume"]), "--take-back");
     follow_advice(&mut first, other, Code::HandedOver, |first| {
         assert_succeeds(cli_command(first, other, &["resume", "--take-back"]));
     });
-    wait_for_reply_to_write(&first, other, "+OK");
+    wait_until_writable(&first, other);
 }
 
 /// A follower of the first site misses the promotion and then leads alone. When it hears the others
@@ -126,16 +134,17 @@ fn a_node_that_missed_the_promotion_does_not_open_the_first_site_again() {
     first.kill(absent, NodePart::Sidecar);
     assert_cutover_succeeds(&mut site, &[], &keys);
     for host in others {
-        wait_for_reply_to_write(&first, host, "another hive has taken over");
+        wait_for_refusal(&first, host, "write_after_a_handover");
     }
 
     others.into_iter().for_each(|host| first.freeze(host, NodePart::Both));
     first.restart(absent, NodePart::Sidecar);
-    wait_for_reply_to_write(&first, absent, "+OK");
+    wait_until_writable(&first, absent);
     others.into_iter().for_each(|host| first.thaw(host, NodePart::Both));
-    wait::until("the node learns of the promotion", || {
-        reply_to_write(&first, absent).is_some_and(|it| it.contains("another hive has taken over"))
+    wait_for_status(&first, absent, "it learns of the promotion", |it| {
+        has_problem(it, Code::HandedOver)
     });
+    wait_for_refusal(&first, absent, "write_after_a_handover");
     wait::holds_for("no node accepts a write", SHORT_PEER_TIMEOUT, || {
         (1..=3).all(|host| reply_to_write(&first, host).as_deref() != Some("+OK"))
     });
@@ -148,7 +157,7 @@ fn the_first_site_becomes_the_standby_site_at_once_and_is_promoted() {
     let Some(mut first) = hive_with_rescue_dir(2) else { return };
     let mut second = start_standby_site(&first, 2);
     assert_cutover_succeeds(&mut second, &[], &[]);
-    wait_for_reply_to_write(&first, 1, "another hive has taken over");
+    wait_for_refusal(&first, 1, "write_after_a_handover");
     let keys = write_keys(&second, 1, "later", 20, 1);
 
     let flags = [&*secret_flag(&first), &standby_flag(second.write_addr(1))];
@@ -163,8 +172,8 @@ fn the_first_site_becomes_the_standby_site_at_once_and_is_promoted() {
     assert_succeeds(import_command(&first, 3, &["cutover"]));
     first.wait_until_stable_for(LONG_TIMEOUT);
     assert_all_have_keys(&mut first, 3, &keys);
-    wait_for_reply_to_write(&first, 4, "+OK");
-    wait_for_reply_to_write(&second, 1, "another hive has taken over");
+    wait_until_writable(&first, 4);
+    wait_for_refusal(&second, 1, "write_after_a_handover");
 }
 
 #[test]
@@ -175,7 +184,7 @@ fn a_standby_site_takes_over_from_a_dead_hive_only_with_force() {
     wait_until_healthy(&site, &[1, 2]);
     (1..=2).for_each(|host| first.kill(host, NodePart::Both));
     (1..=2).for_each(|host| wait_for_first_problem(&site, host, Code::StandbyBehind));
-    assert_refused(import_command(&site, 1, &["cutover"]), "has been away since");
+    assert_refused(import_command(&site, 1, &["cutover"]), "--force");
     follow_advice(&mut site, 1, Code::StandbyBehind, |site| {
         assert_cutover_succeeds(site, &["--force"], &keys);
     });
@@ -186,10 +195,17 @@ fn a_standby_site_takes_over_from_a_dead_hive_only_with_force() {
 fn a_standby_site_reports_what_it_waits_for() {
     let Some(mut site) = Hive::with_nodes(0) else { return };
     let first_site = site.redis_addr(OLD_HOST);
-    for (host, reason) in [(1, "needs at least two nodes"), (2, "nothing listens there")] {
+    let mut texts = Texts::new("waits_of_a_standby_site");
+    for host in [1, 2] {
         site.start_with(host, &[&standby_flag(first_site)], &[]);
-        let status = wait_for_import_text(&site, 1, reason);
+        // Only a site with a replica tries the address.
+        let (_, import) = wait_for_import(&mut site, |it| {
+            !it.text.is_empty() && it.text.contains(&first_site.to_string()) == (host == 2)
+        });
+        let status = wait_for_import_text(&site, 1, &import.text);
+        texts.add(format!("{host} nodes"), &status);
         assert!(status.contains(&format!("redis://{first_site}")), "{status}");
+
         wait_for_first_problem(&site, 1, Code::StandbyBehind);
     }
 }
@@ -209,7 +225,7 @@ fn a_first_site_of_the_first_release_keeps_its_clients() {
     first.wait_until_stable();
     assert_all_have_keys(&mut first, 1, &keys);
     wait_until_following(&mut site);
-    wait_for_reply_to_write(&site, 1, "standby site");
+    wait_for_refusal(&site, 1, "write_at_a_standby_site");
 }
 
 /// Each full sync costs the first site a fork, so a site that could not use one requests none.
@@ -223,8 +239,9 @@ fn a_paused_standby_site_requests_no_full_sync() {
     site.wait_until_stable();
     pause_failovers(&mut site, 1);
     wait::until("the pause is reported as the obstacle", || {
-        let mut problems = (1..=2).flat_map(|host| read_status(&site, host).problems);
-        problems.any(|problem| problem.contains("nothing is imported: failovers are paused"))
+        let statuses = [1, 2].map(|host| read_status(&site, host));
+        let mut problems = statuses.iter().flat_map(|it| problems_with(it, Code::StandbyBehind));
+        problems.any(|problem| problem.text.contains("pause"))
     });
     first.start_nodes(2, &[]);
     let full_syncs = first.full_sync_counts(&[1, 2]);

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, ProblemInfo};
-use hive_status::{PeerStatus, Status};
+use hive_status::{PeerStatus, Status, Transition, TransitionKind};
 use hive_test_support::keys::write_keys;
 use hive_test_support::prerequisites::find_tool;
 use hive_test_support::process::{exe, run_for_stdout};
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, metrics, promql, wait};
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::commands::{
-    CliOutput, assert_refused, assert_succeeds, cli_command, run_cli, secret_flag,
-    wait_for_explanation,
+    CliOutput, assert_succeeds, cli_command, refusal, run_cli, secret_flag, wait_for_explanation,
 };
 use crate::helpers::hive::{Hive, SHORT_PEER_TIMEOUT_FLAG};
 use crate::helpers::problems::{
@@ -137,7 +137,7 @@ fn every_node_shows_the_same_status_and_a_dead_node_is_missed_until_it_is_replac
     wait_for_first_problem(&hive, before.leader, Code::NodeSilent);
     let table = run_cli(&hive, before.leader, &["status", "--all"]).text;
     assert!(table.contains(&format!("{}  silent", hive.ip(dead))), "{table}");
-    assert!(table.contains("  so: only one replica"), "{table}");
+    assert!(table.contains("  so: "), "{table}");
     assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
 
     // A Deployment replaces the pod of a dead machine, and DNS lists both pods.
@@ -170,10 +170,8 @@ fn every_node_reports_the_problem_of_one_node() {
                 })
         });
         let command = cli_command(&hive, host, &["status", "--all"]);
-        assert_refused(
-            command,
-            &format!("! the Redis of {unfenced} was started without the boot fence"),
-        );
+        let text = refusal(command);
+        assert!(has_words(&text, &[Code::NoBootFence.entry().id, &unfenced.to_string()]), "{text}");
     }
 }
 
@@ -206,7 +204,10 @@ fn nodes_are_shown_and_addressed_by_their_names() {
     command.args(["switchover", "--http", &format!("redis-{to}"), "--to", &format!("REDIS-{to}")]);
     assert_succeeds(command);
     assert_eq!(hive.wait_until_stable().master, to);
-    assert_refused(cli_command(&hive, 1, &["switchover", "--to", "redis-7"]), "no node has");
+    assert_text(
+        "switchover_to_an_unknown_name",
+        refusal(cli_command(&hive, 1, &["switchover", "--to", "redis-7"])),
+    );
     // Only the old leader logs the steps of a switchover.
     let log = hive.sidecar_log(before.leader);
     assert!(log.contains(&format!("redis-{to} (")), "{log}");
@@ -223,15 +224,14 @@ fn a_switchover_warns_of_a_lost_user_and_clients_of_all_nodes_are_listed() {
     query::<()>(&mut client, "CLIENT SETNAME cart").expect("a name");
     wait::until("the other node lists the client", || {
         let text = run_cli(&hive, follower, &["clients"]).unwrapped();
-        let heading = format!("1 client of {}", hive.ip(before.master));
-        if text.contains(&heading) && text.ends_with(" cart") { Ok(()) } else { Err(text) }
+        let has_heading = has_words(&text, &["1", &hive.ip(before.master).to_string()]);
+        if has_heading && text.ends_with(" cart") { Ok(()) } else { Err(text) }
     });
 
     wait_until_leader_has_heard_all(&mut hive);
     query_redis::<()>(&hive, before.master, "ACL SETUSER bob on nopass +get");
     let text = assert_succeeds(cli_command(&hive, follower, &["switchover"]));
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(text.contains("warning: ") && text.contains("bob is missing there"), "{text}");
+    assert!(text.contains("warning: ") && has_words(&text, &["bob"]), "{text}");
 }
 
 /// Every node names the old and the new master, the kind of change, its duration and what was lost.
@@ -241,16 +241,28 @@ fn every_node_explains_and_counts_a_failover_and_a_switchover() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let first = hive.wait_until_stable();
     write_keys(&hive, first.leader, "kept", 100, 2);
-    let wait_for_change = |hive: &Hive, host, args: &[&str], [from, to]: [u8; 2], more: &[&str]| {
-        let moved =
-            format!("the master moved from {} to {}", hive.redis_addr(from), hive.redis_addr(to));
-        wait_for_explanation(
-            hive,
-            host,
-            args,
-            &[&["Why: ", "It took ", "Lost: ", &moved], more].concat(),
-        )
-    };
+    // The snapshots of the command's unit tests have its sentences.
+    let wait_for_change =
+        |hive: &Hive, host, args: &[&str], hosts: [u8; 2], kind: TransitionKind| {
+            let [from, to] = hosts.map(|it| hive.redis_addr(it));
+            let change = wait::until("the journal has the change and its loss", || {
+                let (_, journal) = http::get(hive.http_addr(host), "/transitions", TIMEOUT).ok()?;
+                let mut changes =
+                    serde_json::from_str::<Vec<Transition>>(&journal).expect(&journal).into_iter();
+                changes.rfind(|it| {
+                    (it.kind, it.from, it.to) == (kind, Some(from), Some(to))
+                        && it.took_ms.is_some()
+                        && it.bytes_given_up.is_some()
+                })
+            });
+            wait_for_explanation(
+                hive,
+                host,
+                args,
+                &[kind.as_str(), &from.to_string(), &to.to_string()],
+            );
+            change
+        };
 
     hive.kill(first.master, NodePart::Redis);
     let second = hive.wait_until_stable();
@@ -258,36 +270,39 @@ fn every_node_explains_and_counts_a_failover_and_a_switchover() {
     wait_until_leader_has_heard_all(&mut hive);
     let failover = [first.master, second.master];
     for host in 1..=3 {
-        wait::until("the lost bytes are known", || {
-            !wait_for_change(&hive, host, &[], failover, &["failover (unplanned)"])
-                .contains("not known")
-        });
+        wait_for_change(&hive, host, &[], failover, TransitionKind::Failover);
     }
-    let election = ["Candidates: ", " voted for ", "collecting votes", "promoting Redis"];
-    wait_for_change(&hive, second.leader, &[], failover, &election);
+    let election = wait_for_change(&hive, second.leader, &[], failover, TransitionKind::Failover);
+    assert!(
+        !election.offers.is_empty() && !election.votes.is_empty() && election.phases.len() >= 2,
+        "{election:?}"
+    );
 
     let args = ["switchover", "--by", "Ada", "--reason", "new kernel"];
     assert_succeeds(cli_command(&hive, second.leader, &args));
     let third = hive.wait_until_stable();
     for host in 1..=3 {
-        let expected = [
-            "switchover (planned)",
-            "Lost: nothing",
-            "Clients of this node waited for ",
-            // Only one node has received the request, so the others have to ask it.
-            "Ada at 127.0.0.1 (new kernel) requested a switchover: ",
-        ];
-        wait_for_change(&hive, host, &[], [second.master, third.master], &expected);
+        let change = wait_for_change(
+            &hive,
+            host,
+            &[],
+            [second.master, third.master],
+            TransitionKind::Switchover,
+        );
+        assert!(change.bytes_given_up == Some(0) && change.held_us.is_some(), "{change:?}");
+        // Only one node has received the request, so the others have to ask it.
+        wait_for_explanation(&hive, host, &[], &["(planned)", "Ada", "(new kernel)"]);
         wait_for_change(
             &hive,
             host,
             &[&second.epoch.to_string()],
             failover,
-            &["failover (unplanned)"],
+            TransitionKind::Failover,
         );
         assert_metrics_count_both_changes(&hive, host);
     }
-    assert_refused(cli_command(&hive, 1, &["explain", "999"]), "epoch 999 (known: epochs ");
+    let text = refusal(cli_command(&hive, 1, &["explain", "999"]));
+    assert!(has_words(&text, &["999", &third.epoch.to_string()]), "{text}");
 }
 
 /// `/metrics` also has exactly the documented metrics, and `promtool` finds no fault in it.

@@ -7,11 +7,13 @@ use std::time::Duration;
 use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_test_support::keys::{assert_all_have_keys, put, write_keys};
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
 
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, cli_command, pause_failovers, resume_failovers, run_cli,
+    assert_refused, assert_succeeds, cli_command, pause_failovers, refusal, resume_failovers,
+    run_cli,
 };
 use crate::helpers::hive::{Hive, all_but};
 use crate::helpers::problems::{read_status, wait_for_status};
@@ -50,7 +52,7 @@ fn switchovers_lose_nothing() {
         assert!(after.epoch > before.epoch);
         assert!(round < 2 || after.master == target, "node {target} was requested: {after:?}");
         let names_master = response.starts_with(&hive.ip(after.master).to_string());
-        assert!(names_master && response.contains("leads since epoch"), "{response}");
+        assert!(names_master && has_words(&response, &[&after.epoch.to_string()]), "{response}");
         assert_writes_were_resumed(&hive, before.master);
     }
     assert_all_have_keys(&mut hive, 1, &writers.stop().acked);
@@ -79,17 +81,17 @@ fn a_refused_switchover_names_its_reason_and_changes_nothing() {
     let request = |hive: &Hive, host: u8, to: u8| {
         cli_command(hive, host, &["switchover", "--to", &hive.ip(to).to_string()])
     };
+    let mut texts = Texts::new("refused_switchovers");
     for host in [before.leader, follower] {
-        assert_refused(request(&hive, host, 99), "is not a known node");
-        let output = assert_succeeds(request(&hive, host, before.leader));
-        assert!(output.contains("is already the leader"), "{output}");
+        texts.add("to a stranger", refusal(request(&hive, host, 99)));
+        texts.add("to the leader", assert_succeeds(request(&hive, host, before.leader)));
         assert_eq!(post(hive.http_addr(host), &format!("/switchover?to={}", hive.ip(99))).0, 422);
         assert_eq!(post(hive.http_addr(host), "/switchover?to=nobody").0, 400);
     }
 
     pause_failovers(&mut hive, follower);
     for host in [before.leader, follower] {
-        assert_refused(cli_command(&hive, host, &["switchover"]), "failovers are paused");
+        texts.add("in a pause", refusal(cli_command(&hive, host, &["switchover"])));
         assert_eq!(post(hive.http_addr(host), "/switchover").0, 409);
     }
     resume_failovers(&mut hive, follower);
@@ -101,7 +103,7 @@ fn a_refused_switchover_names_its_reason_and_changes_nothing() {
     wait_for_status(&hive, before.leader, "a peer is stopping", |status| {
         status.peers.iter().any(|peer| peer.role == Some(ReportedRole::Draining))
     });
-    assert_refused(request(&hive, before.leader, follower), "is stopping");
+    texts.add("to a stopping node", refusal(request(&hive, before.leader, follower)));
     assert_eq!(read_status(&hive, before.leader).epoch, before.epoch);
     writer.stop().assert_no_errors();
 }
@@ -109,7 +111,7 @@ fn a_refused_switchover_names_its_reason_and_changes_nothing() {
 #[test]
 fn a_switchover_of_a_single_node_is_refused() {
     let Some(hive) = Hive::with_nodes(1) else { return };
-    assert_refused(cli_command(&hive, 1, &["switchover"]), "no other node is reachable");
+    assert_text("switchover_of_one_node", refusal(cli_command(&hive, 1, &["switchover"])));
     assert_eq!(post(hive.http_addr(1), "/switchover").0, 422);
     put(&hive, hive.write_addr(1), "still", "written").expect("the node accepts writes");
     let without_node = run_cli(&hive, 2, &["switchover"]);

@@ -13,6 +13,7 @@ use hive_test_support::agreement::Agreement;
 use hive_test_support::keys::{
     assert_all_have_keys, get, missing_keys_at, put, put_with_retry, write_keys,
 };
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::writer::{
     WriteCommand, Writer, WriterGroup, WriterOptions, wait_for_writes,
@@ -20,13 +21,13 @@ use hive_test_support::writer::{
 
 use crate::helpers::app_proxy::AppProxyProcess;
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, cli_command, import_command, restore_command, take_backup,
+    assert_succeeds, cli_command, import_command, refusal, restore_command, take_backup,
 };
 use crate::helpers::hive::{
     Hive, LONG_TIMEOUT, QUORUM_FLAGS, SHORT_HOLD_TIMEOUT_FLAG, add_missing_flags, all_but,
 };
 use crate::helpers::old_server::{OldServer, assert_cutover_succeeds, wait_until_following};
-use crate::helpers::problems::{read_status, wait_for_problem};
+use crate::helpers::problems::{read_status, wait_for_problem, wait_for_status};
 use crate::helpers::servers::{open, query, query_redis, write_keys_at_once};
 use crate::helpers::switchover::switch_over;
 
@@ -348,10 +349,13 @@ fn a_replica_that_skips_a_write_is_not_in_sync_without_a_new_copy() {
 
     let writer = thread::spawn(move || query::<u64>(&mut client, "APPEND text b"));
     for host in [2, 3] {
-        wait_for_problem(&hive, host, Code::CopySkips, "has skipped a write");
+        wait_for_problem(&hive, host, Code::CopySkips, "");
         wait::until("the copy is not in sync", || !hive.is_in_sync(host));
     }
-    assert_refused(cli_command(&hive, 1, &["switchover"]), "in sync");
+    wait_for_status(&hive, 1, "the leader knows it", |status| {
+        status.peers.iter().all(|peer| peer.redis.as_ref().is_some_and(|it| !it.current))
+    });
+    assert_text("switchover_without_a_copy", refusal(cli_command(&hive, 1, &["switchover"])));
     assert!(!writer.is_finished(), "a write was confirmed that no replica has");
     // The two copies still have every confirmed write.
     hive.kill(1, NodePart::Both);

@@ -14,13 +14,14 @@ use hive_test_support::hive::http_code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::writer::Writer;
 
 use crate::helpers::checks::assert_warns_without_flooding;
 use crate::helpers::commands::{
-    assert_refused, assert_succeeds, cli_command, run_cli, run_to_end, secret_flag, write_file,
+    assert_succeeds, cli_command, refusal, run_cli, run_to_end, secret_flag, write_file,
 };
 use crate::helpers::hive::Hive;
 use crate::helpers::old_server::OldServer;
@@ -143,7 +144,8 @@ fn is_ready(hive: &Hive, host: u8) -> bool {
 #[track_caller]
 fn assert_switchover_is_refused(hive: &Hive, to: u8) {
     let args = ["switchover", "--to", &hive.ip(to).to_string()];
-    assert_refused(cli_command(hive, 1, &args), "other nodes cannot use the Redis of");
+    let text = refusal(cli_command(hive, 1, &args)).replace(args[2], "[node]");
+    assert_text("switchover_to_an_unusable_redis", text);
 }
 
 /// Three of five Redis servers accept only connections from their own machine.
@@ -175,7 +177,7 @@ fn a_redis_that_only_its_own_pod_can_use_is_not_ready_and_no_master() {
             Code::RedisClosed,
             "protected-mode yes",
         ),
-        (5, &with_acl_file, Code::RedisClosed, "or in the ACL file"),
+        (5, &with_acl_file, Code::RedisClosed, "ACL file"),
     ];
     let local_addr = |host: u8| format!("127.0.0.{host}:{REDIS_PORT}");
     for (host, redis_args, ..) in restricted {

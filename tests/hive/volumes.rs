@@ -148,7 +148,8 @@ fn a_disk_from_before_the_latest_start_without_is_kept_and_follows() {
     follow_advice(&mut hive, first, Code::RescuedWrites, |hive| {
         for status in [1, 2, 3].map(|host| read_status(hive, host)) {
             for problem in problems_with(&status, Code::RescuedWrites) {
-                let (_, dir) = problem.text.split_once(" data in ").expect("a directory is named");
+                let dir =
+                    problem.text.split(' ').find(|it| it.starts_with('/')).expect("a directory");
                 fs::remove_dir_all(dir).expect("the directory exists");
             }
         }
@@ -196,7 +197,7 @@ fn a_standby_site_stays_one_after_start_without_and_names_its_rescued_copy() {
     wait::until("clients are refused", || {
         let reply = first_reply_line(site.write_addr(other), "SET late 1", Duration::from_secs(1));
         assert_ne!(reply.as_deref(), Some("+OK"));
-        reply.is_some_and(|reply| reply.contains("standby site"))
+        reply.is_some_and(|reply| reply.contains("`redis-hive import cutover`"))
     });
     wait_until_rescued(&site, importer);
     let rescued = volume_of(&site, importer).join("rescued").display().to_string();

@@ -3,6 +3,7 @@
 use hive_local::nodes::NodePart;
 use hive_test_support::agreement::Agreement;
 use hive_test_support::browser::Browser;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 use hive_test_support::writer::Writer;
 
@@ -13,9 +14,9 @@ fn page_url(hive: &Hive, host: u8) -> String {
 }
 
 /// Returns a line for each row of the table: address, role, Redis, and whether the node may be
-/// drained.
+/// drained, without the reason.
 const TABLE_SCRIPT: &str = "[...document.querySelectorAll('#nodes tr')].map((row) => \
-    [0, 1, 2, 5].map((at) => row.children[at].innerText).join('; '))";
+    [0, 1, 2, 5].map((at) => row.children[at].innerText.split(':')[0]).join('; '))";
 
 /// Waits until the page of the node `own` shows this healthy hive.
 #[track_caller]
@@ -24,20 +25,19 @@ fn wait_until_page_shows(browser: &mut Browser, hive: &Hive, own: u8, agreed: Ag
     for host in 1..=3 {
         let role = if host == agreed.leader { "leader" } else { "follower" };
         let own_suffix = if host == own { " (this node)" } else { "" };
-        let (redis, drain) = match host == agreed.master {
-            true => ("● master", "yes: the master moves first"),
-            false => ("● replica, in sync", "yes: it is not the master"),
-        };
-        expected.push(format!("{}; {role}{own_suffix}; {redis}; {drain}", hive.ip(host)));
+        let redis = if host == agreed.master { "● master" } else { "● replica, in sync" };
+        expected.push(format!("{}; {role}{own_suffix}; {redis}; yes", hive.ip(host)));
     }
     let expected = serde_json::to_string(&expected).expect("JSON");
     browser.wait_until(&format!("JSON.stringify({TABLE_SCRIPT}) === {expected:?}"));
     let master = hive.redis_addr(agreed.master);
     assert_eq!(browser.text("#master"), master.to_string());
     wait::until("the page is live", || browser.text("#live") == "live");
-    wait::until("a node may be drained", || {
-        browser.text("#drain") == "yes, any one node at a time"
+    wait::until("any node may be drained", || {
+        let advice = browser.text("#drain");
+        advice.starts_with("yes") && !advice.contains([';', '('])
     });
+    assert_text("page_drain_advice", browser.text("#drain"));
     // The drawing has a box for each node, and an arrow to each replica.
     assert_eq!(browser.eval("document.querySelectorAll('#drawing .node.good').length"), 3);
     assert_eq!(browser.eval("document.querySelectorAll('#drawing .feed.good').length"), 2);
@@ -86,12 +86,16 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let silent = format!("document.querySelector('#problems').innerText.includes('{old_master}')");
     browser.wait_until(&silent);
     let reason = browser.text("#why");
-    assert!(reason.starts_with(&format!("failover from {from}, within ")), "{reason}");
+    assert!(has_words(&reason, &["failover", &from.to_string()]), "{reason}");
     browser.wait_until("!document.querySelector('#loss').innerText.includes('unknown')");
     let lost = browser.text("#loss");
     assert!(lost.contains("that the old master had reported"), "{lost}");
-    let table = browser.eval(TABLE_SCRIPT).to_string();
-    assert!(table.contains(&format!("{old_master}; was leader; ✕ no answer; no: ")), "{table}");
+    let table = browser.eval(TABLE_SCRIPT);
+    let mut rows = table.as_array().expect("rows").iter().filter_map(|row| row.as_str());
+    assert_text(
+        "page_dead_master",
+        rows.find(|it| it.starts_with(&format!("{old_master};"))).expect("a row"),
+    );
     browser.screenshot("failover");
 
     hive.restart(before.master, NodePart::Both);
@@ -102,7 +106,7 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
 
     hive.kill(own, NodePart::Sidecar);
     browser.wait_until("!document.querySelector('#lost').hidden");
-    assert_eq!(browser.text("#live"), "no answer");
+    assert_text("page_dead_sidecar", browser.text("#live"));
     let links = "[...document.querySelectorAll('#lost-links a')].map((it) => it.href).join()";
     let others = (1..=3).filter(|host| *host != own).map(|host| page_url(&hive, host));
     assert_eq!(browser.eval(links), others.collect::<Vec<_>>().join(","));

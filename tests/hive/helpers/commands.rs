@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use hive_test_support::process::{combined_output, exe};
+use hive_test_support::snapshots::unwrapped;
 use hive_test_support::wait;
 use serde_json::Value;
 
@@ -26,7 +27,13 @@ pub struct CliOutput {
 impl CliOutput {
     /// The text on one line, because commands break long sentences anywhere.
     pub fn unwrapped(&self) -> String {
-        self.text.split_whitespace().collect::<Vec<_>>().join(" ")
+        unwrapped(&self.text)
+    }
+
+    /// The text as one line, without the progress, which depends on timing.
+    pub fn result(&self) -> String {
+        let lines = self.text.split_inclusive('\n').filter(|it| !it.starts_with("... "));
+        unwrapped(&lines.collect::<String>())
     }
 
     /// For a wait that repeats a command until it exits with 0.
@@ -123,15 +130,22 @@ pub fn run_cli(hive: &Hive, host: u8, args: &[&str]) -> CliOutput {
 pub fn assert_succeeds(command: Command) -> String {
     let output = run_to_end(command);
     assert_eq!(output.code, Some(0), "{}", output.text);
-    output.unwrapped()
+    output.result()
 }
 
-/// Runs a command that must exit with 1 and name the `reason`. Refusals have no codes of their own.
+/// Runs a command that must exit with 1, and returns its message. Refusals have no codes.
 #[track_caller]
-pub fn assert_refused(command: Command, reason: &str) {
+pub fn refusal(command: Command) -> String {
     let output = run_to_end(command);
-    let is_refused = output.code == Some(1) && output.unwrapped().contains(reason);
-    assert!(is_refused, "expected a refusal with {reason:?}: {output:?}");
+    assert_eq!(output.code, Some(1), "{}", output.text);
+    output.result()
+}
+
+/// Asserts a refusal that names a flag, an address or other data. A sentence belongs in a snapshot.
+#[track_caller]
+pub fn assert_refused(command: Command, data: &str) {
+    let text = refusal(command);
+    assert!(text.contains(data), "expected a refusal with {data:?}: {text}");
 }
 
 /// Pauses failovers through the node `host`, and waits until all running nodes know it.

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use hive_dataset::import::{ImportPhase, ImportStatus};
 use hive_test_support::keys::assert_all_have_keys;
 use hive_test_support::redis_server::{RedisServer, info_value};
 use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{http, wait};
 use redis::{Connection, FromRedisValue, RedisResult};
-use serde_json::Value;
 
 use crate::helpers::commands::{SECRET, assert_succeeds, import_command, run_to_end};
 use crate::helpers::hive::{Hive, LONG_TIMEOUT};
@@ -112,15 +112,24 @@ pub fn wait_for_import_text(hive: &Hive, host: u8, expected: &str) -> String {
 /// that node.
 #[track_caller]
 pub fn wait_until_following(hive: &mut Hive) -> u8 {
+    wait_for_import(hive, |it| it.state == ImportPhase::Following && it.away_since.is_none()).0
+}
+
+/// Waits until the import of a node meets a condition, and returns that node and its import.
+#[track_caller]
+pub fn wait_for_import(
+    hive: &mut Hive,
+    condition: impl Fn(&ImportStatus) -> bool,
+) -> (u8, ImportStatus) {
     let hosts = hive.running_hosts();
-    let follows = |host: &u8| {
+    let matches = |host: &u8| {
         let response =
             http::request(hive.http_addr(*host), "GET", "/import", &[&bearer(SECRET)], TIMEOUT);
-        let status = response.ok().and_then(|it| serde_json::from_slice::<Value>(&it.body).ok());
-        status.is_some_and(|it| it["state"] == "following" && it["away_since"].is_null())
+        let import = serde_json::from_slice(&response.ok()?.body).ok()?;
+        condition(&import).then_some((*host, import))
     };
-    wait::within("a node follows the old server", LONG_TIMEOUT, || {
-        hosts.iter().copied().find(follows)
+    wait::within("the import has the expected state", LONG_TIMEOUT, || {
+        hosts.iter().find_map(matches)
     })
 }
 

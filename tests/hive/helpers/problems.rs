@@ -44,6 +44,13 @@ pub fn wait_for_problem(hive: &Hive, host: u8, code: Code, detail: &str) {
     });
 }
 
+/// Waits for a problem, and returns its message.
+#[track_caller]
+pub fn problem_text(hive: &Hive, host: u8, code: Code) -> String {
+    let status = wait_for_status(hive, host, code.entry().id, |it| has_problem(it, code));
+    problems_with(&status, code).map(|problem| problem.text.clone()).next().expect("a problem")
+}
+
 /// Waits until a node reports a problem, does what its advice says, and waits until it has ended.
 /// `tests/docs/advice.rs` looks for the calls of this function.
 #[track_caller]
@@ -114,4 +121,12 @@ pub fn reads_are_local(hive: &Hive, host: u8) -> bool {
 #[track_caller]
 pub fn wait_until_reads_are_local(hive: &Hive, host: u8) {
     wait::until(&format!("node {host} reads from its own Redis"), || reads_are_local(hive, host));
+}
+
+/// The values of a field in the log lines of a node that have this event.
+pub fn logged_values(hive: &Hive, host: u8, event: &str, field: &str) -> Vec<String> {
+    let log = hive.sidecar_log(host);
+    let lines = log.lines().filter_map(|it| serde_json::from_str::<serde_json::Value>(it).ok());
+    let lines = lines.filter(|line| line["event"] == event);
+    lines.filter_map(|line| line[field].as_str().map(str::to_owned)).collect()
 }
