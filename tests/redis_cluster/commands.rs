@@ -2,12 +2,15 @@
 
 use std::process::Command;
 
+use hive_cluster::rules::{ClaimReason, FailoverReason};
 use hive_cluster::status::ClusterStatus;
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, options};
 use hive_test_support::files::temp_dir;
 use hive_test_support::process::{combined_output, exe, run_command};
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::snapshots::{Texts, assert_text, has_words};
 use hive_test_support::wait;
 
 /// Runs a command as from another machine: it has only the address of a node.
@@ -15,7 +18,10 @@ fn run_remotely(cluster: &Cluster, node: usize, args: &[&str]) -> (i32, String) 
     let mut command = Command::new(exe());
     command.env_clear().env("HIVE_HTTP", cluster.nodes[node].ip.to_string()).args(args);
     let output = run_command(&mut command, b"");
-    (output.status.code().expect("an exit code"), combined_output(&output))
+    // The lines of progress depend on timing.
+    let text = combined_output(&output);
+    let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("... "));
+    (output.status.code().expect("an exit code"), lines.collect())
 }
 
 fn secret_flag(cluster: &Cluster) -> String {
@@ -31,18 +37,24 @@ fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
     let Some(options) = options(&[]) else { return };
     let mut cluster = Cluster::formed(options);
     let status = cluster.wait_until_complete();
-    assert!((0..3).all(|shard| reason(&status, shard) == "the cluster is new"), "{status}");
+    assert!(
+        (0..3).all(|shard| reason(&status, shard) == ClaimReason::NewCluster.cause()),
+        "{status}"
+    );
     let (secret, (master, replicas)) = (secret_flag(&cluster), cluster.roles(1));
     let (old, new) = (cluster.nodes[master].name.clone(), cluster.nodes[replicas[0]].name.clone());
-    for (args, code, expected) in [
-        (&["--shard=1"][..], 1, "the request needs the secret"),
-        (&[&secret], 1, "name the shard with --shard"),
-        (&[&secret, "--shard=7"], 1, "no node of shard 7 answers"),
-        (&[&secret, "--shard=0", "--to", &new], 1, "of shard 0 answers"),
-        (&[&secret, "--to", &old], 0, "is the master already"),
+    let mut texts = Texts::new("switchover");
+    let with_roles = |text: &str| text.replace(&old, "[old]").replace(&new, "[new]");
+    for (args, code) in [
+        (&["--shard=1"][..], 1),
+        (&[&secret], 1),
+        (&[&secret, "--shard=7"], 1),
+        (&[&secret, "--shard=0", "--to", &new], 1),
+        (&[&secret, "--to", &old], 0),
     ] {
         let result = run_remotely(&cluster, 0, &[&["switchover"], args].concat());
-        assert!(result.0 == code && result.1.contains(expected), "{args:?}: {result:?}");
+        assert_eq!(result.0, code, "{args:?}: {result:?}");
+        texts.add(with_roles(&args.join(" ")), with_roles(&result.1));
     }
     assert_eq!(cluster.roles(1).0, master);
 
@@ -50,18 +62,12 @@ fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
     let writer = cluster.start_writer("key");
     let args = ["switchover", &secret, "--shard=1", "--by=ada", "--reason=new kernel"];
     let (code, output) = run_remotely(&cluster, 0, &args);
-    assert!(
-        code == 0 && output.starts_with(&format!("{new} is the master of shard 1\n")),
-        "{output}"
-    );
+    assert_eq!(code, 0, "{output}");
+    texts.add("a success", with_roles(output.lines().next().unwrap_or_default()));
     assert_eq!(cluster.roles(1).0, replicas[0]);
     cluster.assert_undisturbed(writer);
     let (_, output) = run_remotely(&cluster, 0, &["status", "--http", &old]);
-    let line = output.lines().find(|line| line.starts_with("the master of shard 1 changed at 20"));
-    assert!(
-        line.is_some_and(|it| it.ends_with("Z: ada (new kernel) asked for a switchover")),
-        "{output}"
-    );
+    texts.add("the status", output.lines().find(|it| it.contains("new kernel")).expect(&output));
 
     // The replica remembers the change for a sidecar that restarts.
     let change = cluster.wait_until_complete().shards[1].master_change.clone();
@@ -76,14 +82,15 @@ fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
         assert_eq!(cluster.wait_until_complete().shards[1].master_change, change);
     }
     cluster.nodes[replicas[0]].kill(NodePart::Redis);
-    cluster
-        .wait_for("the failover is reported", |it| reason(it, 1).starts_with("the master is dead"));
+    let causes = [FailoverReason::MasterDead, FailoverReason::NoVote].map(FailoverReason::cause);
+    cluster.wait_for("the failover is reported", |it| causes.contains(&reason(it, 1)));
     let shard: Vec<usize> =
         cluster.all().into_iter().filter(|it| cluster.nodes[*it].shard == 1).collect();
     let (master, _) = cluster.roles(1);
     cluster.kill(&shard.into_iter().filter(|it| *it != master).collect::<Vec<_>>());
     let (code, output) = run_remotely(&cluster, 0, &["switchover", &secret, "--shard=1"]);
-    assert!(code == 1 && output.contains("no replica that could take over"), "{output}");
+    assert_eq!(code, 1, "{output}");
+    texts.add("no replica", output);
 }
 
 /// Every master has its replica on the machine of the next one, so each switchover is uneven.
@@ -105,7 +112,10 @@ fn a_master_that_a_person_has_chosen_is_not_moved_to_spread_the_masters() {
         cluster.replication(chosen, "role").as_deref() == Some("master")
     });
     cluster.nodes[chosen].freeze(NodePart::Both);
-    cluster.wait_for("the vote is reported", |it| reason(it, 0).ends_with("the others voted"));
+    let status = cluster.wait_for("the vote is reported", |it| {
+        it.shards[0].master_change.as_ref().is_some_and(|change| !change.requested)
+    });
+    assert_text("silent_master", reason(&status, 0));
 }
 
 #[test]
@@ -116,7 +126,9 @@ fn check_and_backup_work_and_the_other_commands_refuse_in_one_sentence() {
     let (code, output) = cluster.run(0, &["check"]);
     assert!(code == 0 && output.contains("shard 2: "), "{output}");
     let (code, output) = cluster.run(0, &["check", "--sync-replicas=1"]);
-    assert!(code == 64 && output.contains("has no meaning in Redis Cluster"), "{output}");
+    assert_eq!(code, 64, "{output}");
+    let mut texts = Texts::new("commands_of_a_hive");
+    texts.add("check --sync-replicas=1", output);
 
     let server = RedisServer::master(&cluster.options.redis_server);
     server.query(&["SAVE"]);
@@ -136,8 +148,8 @@ fn check_and_backup_work_and_the_other_commands_refuse_in_one_sentence() {
         &["status", "--before-rollout"],
     ] {
         let (code, output) = cluster.run(0, args);
-        let is_refusal = output.contains("is for a hive, and this is a Redis Cluster: ");
-        assert!(code == 1 && is_refusal && output.lines().count() == 1, "{args:?}: {output}");
+        assert_eq!((code, output.lines().count()), (1, 1), "{args:?}: {output}");
+        texts.add(args[0], output);
     }
 
     let keys = cluster.write_keys("key", 100);
@@ -147,16 +159,16 @@ fn check_and_backup_work_and_the_other_commands_refuse_in_one_sentence() {
     for node in cluster.all() {
         let args = ["switchover", &secret_flag(&cluster)];
         wait::until("the node has the new secret", || {
-            run_remotely(&cluster, node, &args).1.contains("name the shard")
+            run_remotely(&cluster, node, &args).1.contains("--shard")
         });
     }
     cluster.wait_until_complete();
     let backup = ["backup", dir.to_str().unwrap(), &secret_flag(&cluster)];
     let (code, output) = run_remotely(&cluster, 0, &backup[..2]);
-    assert!(code == 1 && output.contains("the request needs the secret"), "{output}");
+    assert!(code == 1 && output.contains("--secret-file"), "{output}");
     assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
     let (code, output) = run_remotely(&cluster, 0, &backup);
-    assert!(code == 0 && output.contains(": complete and checked\n"), "{output}");
+    assert_eq!(code, 0, "{output}");
 
     let written = std::fs::read_dir(&dir).unwrap().next().unwrap().unwrap().path();
     cluster.options.env.push(format!("REDIS_RESTORE_FROM={}", written.display()));
@@ -182,8 +194,10 @@ fn fewer_shards_over_old_volumes_are_the_first_problem() {
     cluster.set_shards(3).unwrap();
     cluster.start_all();
     cluster.wait_for("the cause is named", |status| {
-        let cause = "shard 3 still has 4096 slots, but none of its";
         status.writable_slots == 12288
-            && status.problems.first().is_some_and(|it| it.starts_with(cause))
+            && status.diagnosis.first().is_some_and(|it| {
+                it.code == Code::ClusterShardRemoved.entry().id
+                    && has_words(&it.text, &["3", "4096"])
+            })
     });
 }

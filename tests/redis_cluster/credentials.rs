@@ -8,6 +8,7 @@ use hive_test_support::client::{Auth, ClientConfig};
 use hive_test_support::cluster::{Cluster, VOLUMES, options, state_of};
 use hive_test_support::files::{TempDir, temp_dir};
 use hive_test_support::redis_server::send;
+use hive_test_support::snapshots::{assert_text, unwrapped};
 use hive_test_support::wait;
 use redis::{ClientTlsConfig, TlsCertificates};
 
@@ -104,34 +105,36 @@ fn only_a_rule_for_exactly_the_user_default_replaces_its_password() {
         };
         assert_eq!(ping(Auth::None).expect_err(setting).code(), Some("NOAUTH"), "{setting}");
         ping(Auth::User { name: "default".into(), password: password.into() }).expect(setting);
-        let output = cluster.run(0, &["status"]).1 + &cluster.run(0, &["check", "--json"]).1;
-        assert!(!output.contains("without a login"), "{setting}: {output}");
+        let output = cluster.run(0, &["status"]).1;
+        assert!(!output.contains(Code::RedisOpen.entry().id), "{setting}: {output}");
+        let (_, output) = cluster.run(0, &["cluster", "check"]);
+        assert!(
+            output.starts_with("ok    redis") && !output.contains("BAD   redis"),
+            "{setting}: {output}"
+        );
     }
 }
 
 #[test]
 pub fn a_redis_that_accepts_anyone_beside_a_password_is_a_problem_until_it_refuses_them() {
-    const PROBLEM: &str = "accepts clients without a login";
     let (dir, setting) = (temp_dir(), "user default on nopass ~* &* +@all");
     let Some(mut cluster) = start_node_with_password(&dir, setting) else { return };
     let (_, output) = cluster.run(0, &["cluster", "check"]);
-    assert!(
-        output.starts_with("BAD   redis    the Redis at") && output.contains(PROBLEM),
-        "{output}"
-    );
+    let finding = output.lines().enumerate().take_while(|(at, it)| *at == 0 || it.starts_with(' '));
+    assert_text("open_redis", unwrapped(&finding.map(|(_, line)| line).collect::<String>()));
 
     cluster.start_all();
-    cluster.wait_for_code(Code::RedisOpen, PROBLEM);
-    let (nodes, is_reported) = (cluster.nodes.len(), |it: &&String| it.contains(PROBLEM));
-    cluster.wait_for("only this problem is left, at every node", |status| {
-        let counts = [status.problems.len(), status.problems.iter().filter(is_reported).count()];
+    let (nodes, id) = (cluster.nodes.len(), Code::RedisOpen.entry().id);
+    let status = cluster.wait_for("only this problem is left, at every node", |status| {
+        let counts =
+            [status.problems.len(), status.diagnosis.iter().filter(|it| it.code == id).count()];
         status.writable_slots == SLOT_COUNT && counts == [nodes; 2]
     });
     let (code, output) = cluster.run(0, &["status"]);
-    let parts =
-        ["\n! shard0-0: the Redis at", "[redis-open]", "\n  What to do\n", " Manual: docs/"];
+    let parts = ["\n! shard0-0: ", "[redis-open]", " docs/"];
     assert!(code == 1 && parts.iter().all(|part| output.contains(part)), "{output}");
-    assert!(cluster.log(0, "hive.log").contains(PROBLEM));
+    let problem = status.problems[0].strip_prefix("shard0-0: ").expect("the first node");
+    assert!(cluster.log(0, "hive.log").contains(problem));
 
     for node in cluster.all() {
         cluster.query::<()>(node, &["ACL", "SETUSER", "default", "resetpass", ">sesame"]).unwrap();

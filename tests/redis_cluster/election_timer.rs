@@ -7,6 +7,7 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::cluster::{Cluster, options, with_node_timeout};
 use hive_test_support::redis_server::{info_value, send};
+use hive_test_support::snapshots::{assert_text, without_numbers};
 use hive_test_support::wait;
 use redis::{Connection, FromRedisValue};
 
@@ -79,7 +80,10 @@ fn a_replica_whose_read_cannot_be_renewed_is_reported_and_only_elected_by_its_si
     wait::holds_for("the replica is not electable without a read", REACTION_TIME * 2, || {
         !replica.is_electable() || replica.blocked_read().is_some()
     });
-    cluster.wait_for_code(Code::ClusterReplicaUnguarded, "accepts no further connection");
+    let status = cluster.wait_for_code(Code::ClusterReplicaUnguarded, "");
+    let problem =
+        status.diagnosis.iter().find(|it| it.code == Code::ClusterReplicaUnguarded.entry().id);
+    assert_text("replica_at_maxclients", without_numbers(&problem.unwrap().text));
 
     cluster.nodes[master].kill(NodePart::Redis);
     wait::until("the replica takes over", || {

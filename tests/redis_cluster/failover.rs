@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use hive_cluster::identity::ClusterName;
+use hive_cluster::rules::{Action, FailoverReason, Wait};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::NodeState;
 use hive_cluster::table::Table;
@@ -50,7 +51,10 @@ fn only_one_of_two_replicas_asks_for_votes() {
         let voters = [1, 2].map(|shard| cluster.roles(shard).0);
         let requests = |cluster: &Cluster| -> Vec<usize> {
             let logs = replicas.iter().map(|replica| cluster.log(*replica, "hive.log"));
-            logs.map(|log| log.matches("ask for votes").count()).collect()
+            logs.map(|log| {
+                log.matches(&Action::Failover(FailoverReason::MasterDead).to_string()).count()
+            })
+            .collect()
         };
         let before = requests(&cluster);
         wait_for_writes(&writer);
@@ -92,8 +96,8 @@ fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
 
     cluster.nodes[master].kill(NodePart::Redis);
     cluster.wait_for("the replica waits", |status| {
-        let text = status.to_string();
-        text.starts_with("dev: 5462 of 16384 slots take NO writes") && text.contains("newest data")
+        status.writable_slots == 16384 - 5462
+            && status.problems.iter().any(|it| it.contains(&Wait::AllMembers(0).to_string()))
     });
     cluster.start(master);
     cluster.wait_until_complete();
@@ -140,7 +144,8 @@ fn all_pods_return_at_each_others_addresses_with_their_volumes() {
     return_at_exchanged_addresses(&mut cluster, [master, stranger], replicas[0]);
     cluster.wait_until_complete();
     cluster.assert_has(&keys);
-    assert!(!cluster.log(replicas[0], "hive.log").contains("ask for votes"));
+    let request = Action::Failover(FailoverReason::MasterDead).to_string();
+    assert!(!cluster.log(replicas[0], "hive.log").contains(&request));
 }
 
 /// The voters keep running, and credit the epoch of the other master to the one of shard 0. Its

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use hive_cluster::rules::{Machines, Wait};
 use hive_cluster::slots::SLOT_COUNT;
 use hive_cluster::status::ClusterStatus;
 use hive_status::problem::Code;
@@ -10,6 +11,7 @@ use hive_test_support::cluster::{
 };
 use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::redis_server::info_value;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 
 use crate::audit::Audit;
@@ -155,19 +157,24 @@ fn status_names_a_machine_whose_death_stops_the_cluster_before_and_in_the_outage
         return;
     };
     settle(&mut cluster);
-    let status = cluster.status().expect("a status").to_string();
-    assert!(
-        status.contains("warning: a failure of the machine a would stop the cluster"),
-        "{status}"
+    assert_text(
+        "machine_with_half_of_the_masters",
+        cluster.status().expect("a status").warnings.join("\n"),
     );
     let nodes = nodes_on(&cluster, "a");
     cluster.kill(&nodes);
+    let wait = Wait::NoTakeover(Machines(vec!["a".to_owned()]), "").to_string();
     // Each node suspects the masters at a moment of its own.
-    cluster.wait_for("the cause comes first", |status| {
-        status.to_string().contains("waits for the silent ones (on a): too few other nodes")
+    let status = cluster.wait_for("the cause comes first", |status| {
+        status.problems.concat().contains(&wait)
             && status.diagnosis[0].code == Code::ClusterPodMissing.entry().id
-            && status.problems[1].starts_with("2 of 4 masters are silent")
+            && status.diagnosis[1].code == Code::ClusterNoMajority.entry().id
+            && has_words(&status.problems[1], &["2", "4"])
     });
+    assert_text(
+        "no_takeover",
+        status.problems.iter().find_map(|it| it.split_once(&wait)).unwrap().1,
+    );
     wait::holds_for("no replica takes over", NODE_TIMEOUT * 3, || {
         cluster.status().is_some_and(|it: ClusterStatus| it.writable_slots < SLOT_COUNT)
     });

@@ -5,9 +5,11 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
+use hive_cluster::rules::Wait;
 use hive_cluster::status::NodeState;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::{HTTP_PORT, NodePart};
+use hive_status::problem::Code;
 use hive_test_support::client::ClientConfig;
 use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options, state_of};
 use hive_test_support::files::temp_dir;
@@ -15,6 +17,7 @@ use hive_test_support::ports::free_ports;
 use hive_test_support::process::{ChildGuard, exe, stretched_limits};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::servers::find_server;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::{http, wait};
 
 #[track_caller]
@@ -50,7 +53,9 @@ fn wait_for_watch(lines: &Receiver<String>, expected: &str) {
     wait::within(expected, LIMIT, || {
         let lines = std::iter::from_fn(|| lines.recv_timeout(LIMIT).ok());
         let page: String = lines.take_while(|line| !line.is_empty()).collect();
-        let is_current = page.starts_with("-- ") && !page.contains("last known state");
+        // A page begins with an error if it only has the last known state.
+        let is_current = page.starts_with("-- ")
+            && page.split_once("dev: ").is_some_and(|(before, _)| !before.contains("! "));
         if is_current && page.contains(expected) { Ok(()) } else { Err(page) }
     });
 }
@@ -75,7 +80,8 @@ fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
         (0, output) => Ok(output),
         (_, output) => Err(output),
     });
-    assert!(output.starts_with("dev: all 16384 slots take writes\n"), "{output}");
+    let headline = output.lines().next().unwrap_or_default();
+    assert_text("healthy_headline", headline);
     assert_eq!(output.lines().count(), 8, "{output}");
     let master = cluster.roles(0).0;
     let writable = "redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n";
@@ -88,7 +94,7 @@ fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
     let mut watch = cluster.command(master, &["status", "--watch"]);
     let mut watch = ChildGuard::spawn(watch.stdout(Stdio::piped()));
     let pages = read_lines(&mut watch);
-    wait_for_watch(&pages, "all 16384 slots take writes");
+    wait_for_watch(&pages, headline);
     cluster.replace(&[master]);
     cluster.assert_undisturbed(writer);
     // The node that the command has asked is gone, so another one must report its successor.
@@ -161,7 +167,8 @@ fn redis_7_forms_a_cluster_and_refuses_a_resize_with_the_reason() {
     let writer = cluster.start_writer("key");
     cluster.set_shards(2).unwrap();
     cluster.wait_for("the reason", |status| {
-        status.misplaced_slots == 5461 && status.to_string().contains("needs Valkey 9 or Redis 8.4")
+        status.misplaced_slots == 5461
+            && status.problems.concat().contains(&Wait::ServerTooOld.to_string())
     });
     cluster.assert_undisturbed(writer);
 }
@@ -205,8 +212,7 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     cluster.kill(&[0]);
     cluster.wipe_volume(0);
     cluster.start(0);
-    let status =
-        cluster.wait_for("the pod stays apart", |it| it.to_string().contains("stays apart"));
+    let status = cluster.wait_for_code(Code::ClusterStaysApart, "");
     assert_eq!(state_of(&status, cluster.nodes[0].ip), Some(NodeState::Closed));
     cluster.assert_has(&keys);
 
@@ -245,9 +251,9 @@ fn dev_starts_a_cluster_and_takes_commands() {
     let mut dev = ChildGuard::spawn(&mut command);
     let lines = read_lines(&mut dev);
     for (input, expected) in [
-        ("", ["shard0-1 (replica)", "all 16384 slots take writes"]),
+        ("", ["shard0-1 (replica)", "all 16384"]),
         ("kill 1\n", ["shard0-1 (master)", "shard0-0 (down)"]),
-        ("revive 1\n", ["started, empty, node 1", "shard0-0 (replica)"]),
+        ("revive 1\n", ["node 1", "shard0-0 (replica)"]),
     ] {
         dev.stdin.as_mut().unwrap().write_all(input.as_bytes()).unwrap();
         wait_for_output(&lines, &expected);

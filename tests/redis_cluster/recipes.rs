@@ -21,6 +21,7 @@ use hive_test_support::prerequisites::skip;
 use hive_test_support::process::{ChildGuard, combined_output, run_command, run_for_stdout};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::servers::find_server;
+use hive_test_support::snapshots::{Texts, has_words};
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterOptions};
 use redis::Value;
@@ -369,11 +370,17 @@ fn assert_moves_in(old_server: &Path, options: LocalClusterOptions) {
     let save = || run_in_pod("Move from another Cluster", &volume, old[4].socket_addr());
     old[0].query(&["CLUSTER", "SETSLOT", "0", "MIGRATING", &id_of(&old[1])]);
     let refusal = combined_output(&save());
-    assert!(refusal.contains("Nothing was saved") && !volume.join("old").exists(), "{refusal}");
+    assert!(!volume.join("old").exists(), "{refusal}");
+    let mut texts = Texts::new("save_masters");
+    texts.add("a slot is moving", refusal.split_once("save-masters: ").expect(&refusal).1);
     old[0].query(&["CLUSTER", "SETSLOT", "0", "STABLE"]);
     let output = combined_output(&save());
-    assert!(output.contains("3 files are in "), "{output}");
-    assert!(combined_output(&save()).contains("old exists"));
+    let saved = volume.join("old").display().to_string();
+    assert!(
+        output.lines().any(|line| line.contains("3 ") && has_words(line, &[&saved])),
+        "{output}"
+    );
+    texts.add("a second time", combined_output(&save()));
     drop(old);
 
     let mut cluster = restore(options, &volume);

@@ -1,6 +1,7 @@
 //! Nodes that run and refuse something: `status`, the metrics and the alerts follow a real write,
 //! and name the true cause.
 
+use hive_cluster::rules::Wait;
 use hive_cluster::slots::SLOT_COUNT;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_status::problem::Code;
@@ -9,6 +10,7 @@ use hive_test_support::cluster::{Cluster, LIMIT, VOLUMES, key_of, options};
 use hive_test_support::files::temp_dir;
 use hive_test_support::namespaces::isolate;
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::snapshots::{assert_text, without_numbers};
 use hive_test_support::{http, wait};
 
 use crate::audit::Audit;
@@ -24,8 +26,8 @@ pub fn a_master_that_refuses_writes_has_no_writable_slots() {
         ("min-replicas-to-write", "5", "NOREPLICAS", Code::ClusterNoReplicas),
     ] {
         cluster.query::<()>(master, &["CONFIG", "SET", setting, value]).unwrap();
-        let status = cluster.wait_for_code(code, error).to_string();
-        assert!(status.starts_with("dev: 5462 of 16384 slots take NO writes"), "{status}");
+        let status = cluster.wait_for_code(code, error);
+        assert_eq!(status.writable_slots, 16384 - 5462, "{status}");
         assert_eq!(cluster.metric(master, "writable_slots"), Some(0));
         // The audit needs two samples of a state.
         wait::holds_for("writes fail", std::time::Duration::from_secs(2), || {
@@ -62,7 +64,14 @@ fn a_master_with_a_full_disk_hands_over() {
             reply.is_ok_and(|(_, node)| node != cluster.addr(master))
         });
         cluster.assert_has(&keys);
-        cluster.wait_for_problem("the volume has no room");
+        // The old master may have exited by now.
+        let codes = [Code::ClusterDiskFull, Code::RedisCannotStart].map(|code| code.entry().id);
+        let problem = wait::within("the full disk is reported", LIMIT, || {
+            cluster.status()?.diagnosis.into_iter().find(|it| codes.contains(&&*it.code))
+        });
+        if problem.code == codes[1] {
+            assert_text("start_on_a_full_disk", without_numbers(&problem.text));
+        }
         disks[master].free();
         cluster.nodes[master].kill(NodePart::Redis);
         cluster.start(master);
@@ -89,8 +98,8 @@ pub fn a_replica_with_another_password_names_that_cause() {
     cluster.kill(&[replica]);
     cluster.options.env.extend(variables("new"));
     cluster.start(replica);
-    let status = cluster.wait_for_code(Code::ClusterLinkRefused, "refuses the password");
-    assert!(!status.to_string().contains("the sync with the master"), "{status}");
+    let status = cluster.wait_for_code(Code::ClusterLinkRefused, "");
+    assert!(!status.to_string().contains(&Wait::Sync.to_string()), "{status}");
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_cluster::report::MigrationSide;
+use hive_cluster::rules::{Action, Wait};
 use hive_cluster::slots::slot_of;
 use hive_local::cluster::LocalClusterOptions;
 use hive_local::nodes::NodePart;
@@ -12,6 +14,7 @@ use hive_test_support::cluster::{
 };
 use hive_test_support::files::temp_dir;
 use hive_test_support::servers::find_server;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 use redis::ConnectionLike;
 
@@ -125,7 +128,9 @@ fn a_shrink_that_does_not_fit_moves_nothing_and_says_why() {
     let limit = number("used_memory") - number("mem_not_counted_for_evict") + 5_000_000;
     cluster.query::<()>(target, &["CONFIG", "SET", "maxmemory", &limit.to_string()]).unwrap();
     cluster.set_shards(2).unwrap();
-    let status = cluster.wait_for_problem("shard 0 has no room for about");
+    let code = Wait::NoRoom { from: 2, target: 0, mebibytes: 0 }.problem().code;
+    let status = cluster.wait_for_code(code, "maxmemory");
+    assert!(status.problems.iter().any(|it| has_words(it, &["0", "maxmemory"])), "{status}");
     assert_eq!((status.misplaced_slots, status.writable_slots), (5461, 16384), "{status}");
     let dir = temp_dir();
     let (code, output) = cluster.run(0, &["cluster", "backup", dir.to_str().unwrap()]);
@@ -150,14 +155,17 @@ fn a_batch_outlasts_a_silent_replica_and_one_that_hangs_is_repeated() {
         |cluster: &Cluster| cluster.log(source, "hive.log") + &cluster.log(target, "hive.log");
     set_delay(&cluster, "60000000");
     cluster.set_shards(2).unwrap();
-    wait::within("the batch starts", LIMIT, || logs(&cluster).contains("move 256 slots"));
+    wait::within("the batch starts", LIMIT, || {
+        logs(&cluster).lines().any(|it| has_words(it, &["cluster_action", "256"]))
+    });
     cluster.nodes[replicas[0]].freeze(NodePart::Redis);
-    cluster.wait_for_problem("Redis does not answer");
+    cluster.wait_for_code(Code::ClusterRedisSilent, "");
     cluster.nodes[replicas[0]].thaw(NodePart::Redis);
     wait::holds_for("the batch goes on", Duration::from_secs(2), || {
-        !logs(&cluster).contains("cancel the move")
+        !logs(&cluster).contains(&Action::CancelMove(MigrationSide::Source, "").to_string())
     });
-    cluster.wait_for_problem("no slots move, and the sidecar tries again after a pause");
+    let failure = Wait::BatchFailed(String::new()).problem();
+    cluster.wait_for_code(failure.code, &failure);
     set_delay(&cluster, "0");
     cluster.wait_until_complete();
     cluster.assert_has(&keys_in(5462..5718).take(10).collect::<Vec<_>>());
@@ -171,7 +179,7 @@ fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
         let master = cluster.roles(shard).0;
         cluster.query::<()>(master, &["FUNCTION", "LOAD", LIBRARY]).unwrap();
         if shard == 0 {
-            cluster.wait_for_problem("differ in the function library named shop");
+            cluster.wait_for_code(Code::ClusterLibrariesDiffer, "shop");
         }
     }
     let large = format!(
@@ -181,7 +189,7 @@ fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
     );
     let master = cluster.roles(0).0;
     cluster.query::<()>(master, &["FUNCTION", "LOAD", &large]).unwrap();
-    cluster.wait_for_problem("differ in the function library named (more than 1 MiB)");
+    cluster.wait_for_code(Code::ClusterLibrariesDiffer, "1 MiB");
     cluster.query::<()>(master, &["FUNCTION", "DELETE", "large"]).unwrap();
     cluster.grow_to_four();
     let (master, mut members) = cluster.roles(1);
@@ -204,13 +212,15 @@ fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy
     cluster.options.env.push(format!("HIVE_SHARDS_FILE={}", dir.write("shards", "4").display()));
     cluster.add_shard(3);
     cluster.start_all();
-    let status =
-        cluster.wait_for_problem("is set to 4 shards, but the sidecar that you asked").to_string();
-    assert!(!status.contains("you can remove the shard"), "{status}");
+    let status = cluster.wait_for_code(Code::ClusterShardsDiffer, " 4 ");
+    assert!(status.find_removal_obstacle(3).is_some(), "{status}");
     let (code, output) = cluster.run(0, &["cluster", "check-drained", "3"]);
-    assert!(code == 1 && output.contains("a node wants 4 shards"), "{output}");
+    assert_eq!(code, 1, "{output}");
+    assert_text("shard_still_wanted", output);
     dir.write("shards", "3");
-    cluster.wait_for("the shard may go", |it| it.to_string().contains("you can remove the shard"));
+    cluster.wait_for("the shard may go", |it| {
+        it.shards.len() == 4 && it.find_removal_obstacle(3).is_none()
+    });
 
     let check = ["cluster", "check-drained", "3", "--before-rollout"];
     let members: Vec<usize> = (0..size / 3).collect();
@@ -218,10 +228,13 @@ fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy
         cluster.start_all();
         cluster.wait_until_complete();
         members.iter().filter(|node| **node != only).for_each(|node| cluster.stop(*node));
-        cluster.wait_for_problem("shard 0 has 1 of");
+        let counts = ["0", "1", &members.len().to_string()];
+        cluster.wait_for("shard 0 has one copy", |status| {
+            status.problems.iter().any(|it| has_words(it, &counts))
+        });
         let (code, output) = cluster.run(only, &check);
         assert_eq!(
-            (code == 1, output.contains("has the last copy of shard 0")),
+            (code == 1, has_words(&output, &["0", "upgradeCheck.enabled=false"])),
             (is_refused, is_refused),
             "{output}"
         );
@@ -250,11 +263,11 @@ fn a_backup_refuses_an_interrupted_reshard_and_restores_a_complete_one() {
     ] {
         cluster.query::<()>(node, command).unwrap();
     }
-    let marked = format!("slot {slot} is marked as migrating or importing");
-    cluster.wait_for_problem(&marked);
+    let marked = Wait::MarkedSlot(slot.parse().unwrap()).to_string();
+    cluster.wait_for_code(Code::ClusterMarkedSlot, &marked);
     let backup = ["cluster", "backup", dir.to_str().unwrap()];
     let (code, output) = cluster.run(0, &backup);
-    assert!(code == 1 && output.contains(&marked) && output.contains("--cluster fix"), "{output}");
+    assert!(code == 1 && output.contains(&marked), "{output}");
 
     for node in [target, source, masters[2]] {
         cluster.query::<()>(node, &["CLUSTER", "SETSLOT", &slot, "NODE", &target_id]).unwrap();

@@ -1,8 +1,10 @@
 //! The web page of a real cluster in a real browser.
 
+use hive_cluster::rules::ClaimReason;
 use hive_local::nodes::{HTTP_PORT, NodePart};
 use hive_test_support::browser::Browser;
 use hive_test_support::cluster::{Cluster, options};
+use hive_test_support::snapshots::Texts;
 
 #[track_caller]
 fn wait_for_text(browser: &mut Browser, selector: &str, text: &str) {
@@ -22,10 +24,13 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     cluster.write_keys("key", 30);
     browser.set_screen(1200, 800, "light");
     browser.open(&format!("http://{}:{HTTP_PORT}/", cluster.nodes[0].ip));
-    wait_for_text(&mut browser, "#summary", "All slots take writes · no problems");
+    browser.wait_until("document.querySelectorAll('#shards tr').length === 3 && !document.querySelector('#problem-list li')");
+    let mut texts = Texts::new("web_page");
+    texts.add("the summary", browser.text("#summary"));
     let master = cluster.roles(1).0;
     let row = browser.text("#shards tr:nth-child(2)");
-    let expected = ["5,461", &cluster.nodes[master].name, "replica, 127.", "the cluster is new"];
+    let expected =
+        ["5,461", &cluster.nodes[master].name, "replica, 127.", ClaimReason::NewCluster.cause()];
     assert!(expected.iter().all(|text| row.contains(text)), "{row}");
     assert_eq!(browser.eval("document.querySelectorAll('#slots path:not(.down)').length"), 3);
     assert_eq!(browser.eval("document.querySelectorAll('#machines section').length"), 3);
@@ -35,7 +40,7 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
 
     // The new shard has no nodes, so the resize stays at its beginning.
     cluster.set_shards(4).unwrap();
-    wait_for_text(&mut browser, "#resize", "4,096 still have to move");
+    wait_for_text(&mut browser, "#resize", "4,096");
     wait_for_text(&mut browser, "#machines", "shard3-1: missing");
     assert_eq!(browser.eval("document.querySelector('#resize-bar').value"), 12288);
     for node in cluster.all() {
@@ -43,8 +48,8 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
             cluster.nodes[node].kill(NodePart::Redis);
         }
     }
-    wait_for_text(&mut browser, "#summary", "5,461 of 16,384 slots take no writes");
-    wait_for_text(&mut browser, "#problem-list", "Redis does not run");
+    wait_for_text(&mut browser, "#summary", "5,461");
+    browser.wait_until("!!document.querySelector('#problem-list a[href$=redis-gone]')");
     // The steps of all problems but the first are folded.
     browser.wait_until(
         "document.querySelector('#problem-list').textContent\
@@ -52,7 +57,7 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     );
     let help = "fetch(document.querySelector('a[href$=redis-gone]').href).then((it) => it.text())";
     let help = browser.eval(help).to_string();
-    assert!(help.contains("From docs/reference/cluster.md#"), "{help}");
+    assert!(help.contains("docs/reference/cluster.md#"), "{help}");
     wait_for_text(&mut browser, "#shards tr:nth-child(3)", "✕ no");
     browser.set_screen(1200, 800, "dark");
     browser.screenshot("cluster-outage");
@@ -61,7 +66,8 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     browser.screenshot("cluster-phone");
 
     cluster.nodes[0].kill(NodePart::Sidecar);
-    wait_for_text(&mut browser, "#live", "no answer");
+    browser.wait_until("!document.querySelector('#lost').hidden");
+    texts.add("a dead sidecar", browser.text("#live"));
     let link = browser.eval("document.querySelector('#lost-links a').href");
     assert_eq!(link, format!("http://{}:{HTTP_PORT}/", cluster.nodes[1].ip));
     assert_eq!(browser.errors(), [] as [String; 0]);

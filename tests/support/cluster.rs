@@ -24,6 +24,7 @@ use crate::process::{combined_output, exe, run_command, stretched_limits};
 use crate::redis_server::{info_value, send};
 use crate::rng::Rng;
 use crate::servers::{find_server, major_version};
+use crate::snapshots::has_words;
 use crate::writer::{Writer, WriterOptions};
 use crate::{http, wait};
 
@@ -171,9 +172,11 @@ impl Cluster {
     /// Moves all slots away from the fourth shard. Its nodes keep running.
     pub fn shrink_to_three(&mut self) {
         let (code, output) = self.run(0, &["cluster", "check-drained", "3"]);
-        assert!(code == 1 && output.contains("shard 3 still has 4096 slots"), "{output}");
+        assert!(code == 1 && has_words(&output, &["3", "4096", "drainingShards"]), "{output}");
         self.set_shards(3).expect("a file");
-        assert!(self.wait_until_complete().to_string().contains("shard 3 has no slots"));
+        let status = self.wait_until_complete();
+        assert!(status.shards.iter().any(|it| (it.shard, it.slots) == (3, 0)), "{status}");
+        assert_eq!(status.find_removal_obstacle(3), None);
         assert_eq!(self.run(0, &["cluster", "check-drained", "3"]), (0, String::new()));
     }
 
@@ -252,12 +255,6 @@ impl Cluster {
             http::get((self.nodes[node].ip, HTTP_PORT).into(), "/node", wait::TIMEOUT).ok()?;
         let (_signature, json) = body.split_once('\n')?;
         serde_json::from_str(json).ok()
-    }
-
-    /// Waits until `status` fails, and has this text.
-    #[track_caller]
-    pub fn wait_for_problem(&mut self, text: &str) -> ClusterStatus {
-        self.wait_for(text, |status| status.problems.iter().any(|it| it.contains(text)))
     }
 
     /// Waits for a problem or a warning with this code, whose message has this text.

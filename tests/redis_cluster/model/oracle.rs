@@ -274,7 +274,9 @@ impl World {
         match (problem.code.as_str(), named, faulty) {
             ("cluster-incomparable", ..) => {
                 let names_it = |it: &usize| {
-                    problem.text.contains(&format!("memory of {}", self.pods[*it].name()))
+                    problem
+                        .advice
+                        .contains(&format!("`kubectl delete pod {}`", self.pods[*it].name()))
                 };
                 let replica = self.indexes().find(names_it).expect("a replica");
                 self.note(replica, "==== a person deletes it");

@@ -15,6 +15,7 @@ use hive_local::nodes::NodePart;
 use hive_status::problem::{Code, Problem};
 use hive_test_support::cluster::{Cluster, VOLUMES, options};
 use hive_test_support::servers::find_server;
+use hive_test_support::snapshots::assert_text;
 use serde_json::json;
 
 use self::reports::Reports;
@@ -260,19 +261,8 @@ fn a_shard_that_waits_names_the_missing_pod_first_with_a_warning_before_the_comm
     let status = reports.settle();
     assert_eq!(codes(&status), [Code::ClusterPodMissing, Code::ClusterWaitsForMember]);
     let cause = &status.diagnosis[0];
-    let machine = &reports.pods[3].report.machine;
-    let text = format!("shop-1-1 does not answer. It last ran on the Kubernetes node {machine}");
-    assert!(cause.text.ends_with(&text), "{cause:?}");
     assert!(status.to_string().contains("shop-1-1 (missing)"), "{status}");
-    let steps = [
-        "kubectl describe pod shop-1-1`",
-        "powered off",
-        &format!("kubectl delete node {machine}`"),
-        "loses any data",
-        "kubectl delete pvc data-shop-1-1 ",
-    ];
-    let positions = steps.map(|step| cause.advice.find(step).expect(step));
-    assert!(positions.is_sorted(), "{cause:?}");
+    assert_text("missing_pod", format!("{}\n{}", cause.text, cause.advice));
 }
 
 fn provoke(code: Code) -> Reports {
@@ -286,7 +276,7 @@ fn provoke(code: Code) -> Reports {
 fn a_pod_without_dns_claims_nothing_about_the_others() {
     let status = provoke(Code::ClusterDnsFails).settle();
     assert_eq!(codes(&status), [Code::ClusterDnsFails]);
-    assert_eq!(status.overview(), ["shop: the state of the cluster is not known here"]);
+    assert_text("without_dns", status.overview().join("\n"));
     // With a volume, the pod finds the others in the table of its Redis.
     let mut reports = Reports::healthy();
     reports.is_without_dns = true;
@@ -337,7 +327,7 @@ fn no_slots_move_while_a_replica_of_the_target_has_everysec() {
     reports.server(1).fsync = Some(Fsync::Everysec);
     let status = reports.settle();
     assert_eq!(codes(&status), [Code::ClusterResizeWaits], "{status}");
-    assert!(status.problems[0].contains("does not sync every write"), "{status}");
+    assert_text("target_with_everysec", &status.problems[0]);
 }
 
 /// Such a replica waits for the disk of its master, so the master must not wait for it in turn.
@@ -355,9 +345,7 @@ fn each_missing_pod_explains_only_the_waits_of_its_own_shard() {
     reports.kill(1);
     restart_master_without_its_replica(&mut reports);
     let status = reports.settle();
-    let expected = ["shop-1-1 does not", "shop-1-0: all members", "shop-0-1 does not"];
-    assert_eq!(status.problems.len(), expected.len(), "{status}");
-    assert!(status.problems.iter().zip(expected).all(|(it, text)| it.contains(text)), "{status}");
+    assert_text("two_missing_pods", status.problems.join("\n"));
 }
 
 #[test]
