@@ -228,7 +228,9 @@ pub fn await_start_without(chaos: &mut ChaosRun, missing: &[u8], expected: Start
     // Nodes also wait for a disk until they have read it, so only a complete list of disks counts.
     let asks_for_person = |chaos: &ChaosRun| {
         let lists_all = |text: &String| {
-            let disks = text.split_once("Available volumes:").unwrap_or_default().1;
+            let before_disks =
+                Code::WaitsForDisks.entry().template.split("{}").nth(1).expect("a list");
+            let disks = text.split_once(before_disks).unwrap_or_default().1;
             !disks.contains("loading") && disks.split("; ").count() == present.len()
         };
         reported(chaos, Code::WaitsForDisks).is_some_and(|texts| texts.iter().all(lists_all))
