@@ -115,8 +115,8 @@ impl Sandbox {
 
     /// Runs a block in bash. If it fails, the error is its output.
     fn run_block(&self, block: &CodeBlock<'_>) -> Result<(), String> {
-        let mut bash = Command::new("bash");
-        bash.args(["-euo", "pipefail", "-s"])
+        let mut bash = Command::new("timeout");
+        bash.args(["--verbose", "120", "bash", "-euo", "pipefail", "-s"])
             .current_dir(&self.dir)
             .env("PATH", &self.path)
             .env("HOME", &self.dir)
@@ -124,7 +124,9 @@ impl Sandbox {
             .env("OLD", self.old.addr.ip.to_string())
             .env("NEW", self.new.addr.ip.to_string())
             .env("OLD_PASSWORD", PASSWORDS[0]);
-        let output = run_command(&mut bash, block.text.as_bytes());
+        // A server in the background would keep the output open.
+        let script = format!("trap 'jobs -p | xargs -r kill' ERR\n{}", block.text);
+        let output = run_command(&mut bash, script.as_bytes());
         output.status.success().then_some(()).ok_or_else(|| combined_output(&output))
     }
 }
@@ -199,7 +201,7 @@ fn no_documented_command_ends_a_secret_with_a_line_end() {
 /// The blocks of one document run in order in one sandbox, because they build on each other.
 #[test]
 fn commands_that_need_no_cluster_work() {
-    // The commands use fixed ports, and leave their servers running if they fail.
+    // The commands use fixed ports.
     if !isolate() {
         return;
     }
