@@ -79,9 +79,10 @@ fn nodes_without_the_secret_are_refused() {
         let problem = wait::until(case, || {
             let status = read_status(&hive, host);
             let mut problems = problems_with(&status, Code::PeerRefused).map(|it| it.text.clone());
-            problems.find(|it| has_words(it, &[&hive.ip(peer).to_string()]))
+            // Until the peer has connected too, the text is a guess, which ends before it is logged.
+            let log = hive.sidecar_log(host);
+            problems.find(|it| has_words(it, &[&hive.ip(peer).to_string()]) && log.contains(it))
         });
-        wait::until("the problem is logged", || hive.sidecar_log(host).contains(&problem));
         texts.add(case, problem);
     }
     for host in [before.leader, 5] {
