@@ -8,7 +8,7 @@ use std::process::Command;
 use hive_local::nodes::NodePart;
 use hive_status::problem::Code;
 use hive_test_support::client::Auth;
-use hive_test_support::files::{repo_root, write_script};
+use hive_test_support::hive::use_start_script;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
 use hive_test_support::servers::{find_redis, find_server};
@@ -20,7 +20,7 @@ use crate::helpers::problems::{
     follow_advice, has_problem, problems_with, read_status, wait_for_problem,
 };
 use crate::helpers::servers::{query, query_redis};
-use crate::helpers::volumes::recorded;
+use crate::helpers::volumes::{self, recorded};
 
 const ONE_MEMBER: [&str; 1] = ["--members=n1"];
 const APP_RULE: &str = "user app on >secret ~* &* +@all";
@@ -40,24 +40,10 @@ fn hive_with_volumes(server: &str, flags: &[&str], has_login: bool) -> Option<Hi
 
 /// Lets the start script start every Redis from now on, with these settings and variables.
 fn use_script(hive: &mut Hive, server: &Path, settings: &str, variables: &str) {
-    let bin = create_dir(hive, "bin");
-    let _ = fs::remove_file(bin.join("redis-server"));
-    std::os::unix::fs::symlink(fs::canonicalize(server).unwrap(), bin.join("redis-server"))
-        .unwrap();
-    let settings = write_file(hive, "settings", settings);
-    let script = repo_root().join("deploy/kubernetes/base/config/start-redis.sh");
-    let text = format!(
-        "#!/bin/sh\n\
-         while [ $1 != --dir ]; do [ $1 != --bind ] || ip=$2; shift; done\n\
-         cp {settings} $2/../redis.conf\n\
-         printf 'bind %s\\nreplica-announce-ip %s\\n' $ip $ip >$2/../address.conf\n\
-         PATH={}:$PATH REDIS_CONF_DIR=$2/.. REDIS_DATA=$2 HIVE_PERSISTENCE=aof \
-         REDIS_APPENDFSYNC=always {variables} exec sh {}\n",
-        bin.display(),
-        script.display()
-    );
-    hive.options_mut().redis_server = hive.dir().join("start-redis");
-    write_script(&hive.options().redis_server, &text);
+    let (dir, variables) =
+        (create_dir(hive, "bin"), format!("REDIS_APPENDFSYNC=always {variables}"));
+    hive.options_mut().redis_server = server.into();
+    use_start_script(hive.options_mut(), &dir, settings, &variables);
 }
 
 fn start_members(hive: &mut Hive, count: u8) {
@@ -68,11 +54,8 @@ fn start_members(hive: &mut Hive, count: u8) {
 #[track_caller]
 fn wait_until_recorded(hive: &mut Hive) -> u8 {
     let master = hive.wait_until_stable_for(LONG_TIMEOUT).master;
-    for host in hive.running_hosts() {
-        wait::until("the node is ready", || {
-            hive_test_support::hive::http_code(hive.ip(host), "/readyz") == 200
-        });
-    }
+    let hosts = hive.running_hosts();
+    volumes::wait_until_recorded(hive, &hosts);
     master
 }
 
