@@ -234,6 +234,7 @@ pub enum Wait {
         "the shard waits for a person, because the volume of {0} may have more data than Redis has loaded"
     )]
     Withheld(String),
+    /// Other nodes, also of released versions, find the replica behind "memory of" in this text.
     #[error(
         "the shard waits for a person: nothing shows whether the disk of {master} or the memory of \
          {replica} has the newer data"
