@@ -15,6 +15,9 @@
 //! - Second implementations and random input: [`peer_decoder`], [`resp_reference`],
 //!   [`fuzz_targets`], [`rng`].
 
+// This crate has no unit tests, but `--lib` and `--all-targets` would compile it again to find them.
+#![cfg(not(test))]
+
 pub mod agreement;
 pub mod browser;
 pub mod certificates;

@@ -15,6 +15,9 @@
 //! The order of random draws and of scheduled events decides what a seed does. A refactoring must
 //! keep both.
 
+// This crate has no unit tests, but `--lib` and `--all-targets` would compile it again to find them.
+#![cfg(not(test))]
+
 pub mod clients;
 pub mod fault_model;
 pub mod faults;
