@@ -4,7 +4,6 @@
 //! before its answer. A disconnected writer counts as an error, and does not repeat its write.
 
 use std::fmt::Write as _;
-use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -55,9 +54,9 @@ pub fn measure_switchover(hive: &mut TestHive, number: usize) -> SwitchoverResul
 
     let (requested_at, wall) = (Instant::now(), SystemTime::now());
     let to = SocketAddr::from((hive.ip(target_host), HTTP_PORT));
-    let response = request_switchover(to).expect("an answer to the switchover");
+    let (code, response) = http::post(to, "/switchover", TIMEOUT).expect("an answer");
     let answered_at = Instant::now();
-    assert!(response.contains("leads since epoch"), "no switchover: {response}");
+    assert_eq!(code, 200, "no switchover: {response}");
     writers.wait_for(WRITES_PER_PHASE);
     let after = wait_until_healthy(hive);
     let history = writers.stop_each();
@@ -99,10 +98,4 @@ pub fn measure_switchover(hive: &mut TestHive, number: usize) -> SwitchoverResul
 
 fn count_full_syncs(hive: &TestHive) -> u64 {
     hive.full_sync_counts(&HOSTS).into_iter().sum()
-}
-
-/// Returns the text of the response.
-fn request_switchover(addr: SocketAddr) -> io::Result<String> {
-    let (_, body) = http::post(addr, "/switchover", TIMEOUT)?;
-    Ok(body["text"].as_str().unwrap_or_default().to_owned())
 }

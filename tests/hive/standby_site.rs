@@ -15,7 +15,7 @@ use hive_test_support::writer::Writer;
 
 use crate::helpers::commands::{
     assert_refused, assert_succeeds, cli_command, hive_with_rescue_dir, import_command,
-    pause_failovers, rescue_dir, resume_failovers, secret_flag, sorted_files,
+    pause_failovers, refusal, rescue_dir, resume_failovers, secret_flag, sorted_files,
     start_with_rescue_dir, wait_for_explanation,
 };
 use crate::helpers::hive::{
@@ -221,7 +221,7 @@ fn a_first_site_of_the_first_release_keeps_its_clients() {
     first.wait_until_stable();
     let keys = write_keys(&first, 1, "kept", 100, 1);
     let mut site = start_standby_site(&first, 2);
-    assert_refused(import_command(&site, 1, &["cutover"]), "update its nodes");
+    assert_text("first_site_too_old", refusal(import_command(&site, 1, &["cutover"])));
     first.wait_until_stable();
     assert_all_have_keys(&mut first, 1, &keys);
     wait_until_following(&mut site);

@@ -87,9 +87,8 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     browser.wait_until(&silent);
     let reason = browser.text("#why");
     assert!(has_words(&reason, &["failover", &from.to_string()]), "{reason}");
-    browser.wait_until("!document.querySelector('#loss').innerText.includes('unknown')");
-    let lost = browser.text("#loss");
-    assert!(lost.contains("that the old master had reported"), "{lost}");
+    // An unknown loss has the state `warn`.
+    browser.wait_until("['good', 'bad'].includes(document.querySelector('#loss').dataset.state)");
     let table = browser.eval(TABLE_SCRIPT);
     let mut rows = table.as_array().expect("rows").iter().filter_map(|row| row.as_str());
     assert_text(

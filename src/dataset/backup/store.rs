@@ -311,7 +311,8 @@ mod tests {
         let incomplete = chunk_receiver(vec![RdbChunk::Bytes(EMPTY_RDB.to_vec())]);
         let truncated =
             chunk_receiver(vec![RdbChunk::Bytes(EMPTY_RDB[..12].to_vec()), RdbChunk::End]);
-        assert!(store.write(2, incomplete).is_err() && store.write(2, truncated).is_err());
+        let errors = [incomplete, truncated].map(|copy| store.write(2, copy).unwrap_err());
+        insta::assert_snapshot!(errors.join("\n").replace(&*dir.path().to_string_lossy(), "[dir]"));
         assert_eq!(file_names(&dir), [old]);
     }
 

@@ -481,7 +481,7 @@ mod tests {
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
         let cancelled =
             rescue_dir(&dir, "10.0.0.1:6390").write(header, SpacePolicy::EvictOldest, receiver);
-        assert!(cancelled.is_err());
+        insta::assert_snapshot!(cancelled.unwrap_err());
         assert_eq!(file_names(&dir), before);
         let saved = save(&dir, SpacePolicy::EvictOldest, 300).expect("saved");
         assert_eq!(file_names(&dir), [saved, file_of_day(2)]);

@@ -94,9 +94,10 @@ pub fn wait_for_first_problem(hive: &Hive, host: u8, code: Code) {
             // Later words may be durations, which change between the two requests.
             let start: Vec<&str> = first.text.split_whitespace().take(4).collect();
             first.code == code.entry().id
-                && output.unwrapped().split_once(". ! ").is_some_and(|(writes, problems)| {
-                    writes.starts_with("Writes ") && problems.starts_with(&start.join(" "))
-                })
+                && output
+                    .unwrapped()
+                    .split_once(". ! ")
+                    .is_some_and(|(_, problems)| problems.starts_with(&start.join(" ")))
         });
         if is_first && output.code == Some(1) { Ok(()) } else { Err(output.text) }
     });

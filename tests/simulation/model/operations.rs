@@ -541,8 +541,8 @@ impl World {
         operation.result().expect("the operation has ended")
     }
 
-    /// Waits until the person is told that the hive has its earlier data. `reason` is a flag, a command, or
-    /// a message that the product exports, so that it stays right when a message is reworded.
+    /// Waits until the operation has failed, and the hive keeps its earlier data. `reason` is a flag, a
+    /// command, or a message that the product exports, so that a new wording changes no test.
     pub fn expect_failure(&mut self, operation: &Operation, reason: &str) {
         let text = self.expect_result(operation).expect_err("the operation fails");
         assert!(operation.has_failed() && text.contains(reason), "{text}");

@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_half_written_file_is_not_used() {
-        assert!(read("\n").is_err());
+        insta::assert_snapshot!(read("\n").err().unwrap_or_default());
         let [old, half, new] =
             ["user a on", "# Users", "user b on"].map(|text| Arc::new(read(text).unwrap()));
         let (mut current, mut last_read) = (old.clone(), old);
