@@ -85,6 +85,7 @@ fn assert_undisturbed_by(disturb: impl FnOnce(&mut Hive, u8)) {
 
 /// DNS lists the node, but it never joins, and logs why.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_node_with_another_name_stays_outside() {
     assert_undisturbed_by(|hive, leader| {
         hive.start_with(4, &["--name=another"], &[]);

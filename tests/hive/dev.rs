@@ -215,6 +215,7 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn status_names_the_mode_with_which_dev_has_started() {
     if !isolate() {
         return;

@@ -119,6 +119,7 @@ fn a_switchover_of_a_single_node_is_refused() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_switchover_to_a_frozen_redis_is_undone() {
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();

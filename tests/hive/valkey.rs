@@ -68,6 +68,7 @@ fn the_durable_mode_works() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_persistent_mode_works_and_survives_a_total_outage() {
     let Some(mut hive) = empty_hive(&[SHORT_PEER_TIMEOUT_FLAG]) else { return };
     start_persistent(&mut hive, &[]);

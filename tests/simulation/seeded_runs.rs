@@ -214,6 +214,7 @@ fn replay() {
 
 /// A seed determines its run down to the last event. Otherwise no failure could be replayed.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn runs_are_deterministic() {
     for seed in 0..5 {
         for plan in [

@@ -54,6 +54,7 @@ fn everything_fits_three_versions_of_kubernetes() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_overlay_for_old_clusters_fits_old_versions() {
     let Some(rendered) = kustomize::overlay("overlays/old-clusters") else { return };
     for version in OLD_KUBE_VERSIONS {

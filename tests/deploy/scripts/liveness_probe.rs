@@ -92,6 +92,7 @@ fn only_a_silent_server_fails_the_probe() {
 
 /// The probe has no certificates, but a TLS server reacts to its plain text by closing.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_server_with_tls_is_alive_too() {
     let Some(redis) = find_server("tls") else { return };
     let Some(probe) = LivenessProbe::new() else { return };

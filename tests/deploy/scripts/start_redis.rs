@@ -1031,6 +1031,7 @@ fn always_wins_and_every_overridden_setting_is_named() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_default_user_that_cannot_replay_is_refused_on_a_new_volume_and_reported_on_a_used_one() {
     for mode in MODES {
         for (rule, in_acl_file, is_denied) in [

@@ -20,6 +20,7 @@ fn survives_a_lasting_fault(w: &mut World) {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_durable_hive_accepts_writes_beside_each_lasting_fault() {
     for seed in 0..2 * LastingFault::ALL.len() as u64 {
         let mut config = SimConfig { logging: true, ..SimConfig::new(seed) };

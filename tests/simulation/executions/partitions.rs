@@ -257,6 +257,7 @@ fn a_leader_does_not_give_restored_data_up_for_a_leader_that_it_hears_one_way() 
 /// The link between two followers is broken for an hour (only seed 0 runs that long, the others run
 /// for a minute). That must neither cause an election nor hold any client.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn a_broken_link_moves_nothing_for_an_hour() {
     run_scenario(
         3,

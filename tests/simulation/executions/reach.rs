@@ -245,6 +245,7 @@ fn nodes_that_all_refuse_new_replicas_serve_and_switch_over() {
 /// 28 nodes: with a shortened list the master would still seem to be the most usable one. A world
 /// of this size is slow, so only two seeds run.
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn the_leader_hands_over_among_many_nodes() {
     let body = |w: &mut World| {
         w.start_hive();

@@ -208,6 +208,7 @@ fn release_names_that_are_invalid_for_a_service_are_refused() {
 }
 
 #[test]
+#[ignore = "a part of `tests/run all`"]
 fn valid_values_are_accepted() {
     for helm in helm_binaries() {
         for values in VALID_VALUES {
