@@ -92,8 +92,12 @@ impl Sandbox {
         {
             dir.write(file, text);
         }
-        let hive = built_exe();
-        for (program, path) in [("kubectl", kubectl), ("helm", helm), ("redis-hive", hive)] {
+        for (program, path) in [
+            ("kubectl", kubectl),
+            ("helm", helm),
+            ("redis-hive", built_exe()),
+            ("redis-server", redis.clone()),
+        ] {
             symlink(path, dir.join("bin").join(program)).expect("a link");
         }
         let path = path_with(&dir.join("bin"));
