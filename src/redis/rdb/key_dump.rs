@@ -298,7 +298,7 @@ impl KeyDump {
             let mut cursor = b"0".to_vec();
             loop {
                 for key in self.scan(&mut cursor).await? {
-                    self.connection.send(&encode_request(&[b"DUMP", &*key])).await?;
+                    self.connection.send(&encode_request::<&[u8]>(&[b"DUMP", &*key])).await?;
                     let Ok(length) = usize::try_from(self.read_number('$').await?) else {
                         continue;
                     };
@@ -413,7 +413,9 @@ impl KeyDump {
 
     /// Returns the next keys, and advances the cursor.
     async fn scan(&mut self, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, StreamingError> {
-        self.connection.send(&encode_request(&[b"SCAN", &**cursor, b"COUNT", SCAN_COUNT])).await?;
+        self.connection
+            .send(&encode_request::<&[u8]>(&[b"SCAN", &**cursor, b"COUNT", SCAN_COUNT]))
+            .await?;
         self.read_number('*').await?;
         *cursor = self.read_bulk().await?;
         let mut keys = Vec::new();
