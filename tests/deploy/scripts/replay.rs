@@ -188,9 +188,10 @@ fn every_server_of_a_cluster_repeats_a_restore_that_has_not_loaded() {
 /// The reference names these losses, and has to change when the servers do.
 #[test]
 fn the_servers_lose_the_documented_writes_to_hash_fields_that_expire() {
-    for (name, kept, sum) in
-        [("redis-7.4", 0, 6), ("redis-8.2", 0, 6), ("redis-8.8", 0, 6), ("valkey-9.1", 1, 1)]
-    {
+    let always =
+        [("redis-7.4", 0, 6), ("redis-8.2", 0, 6), ("redis-8.8", 0, 6), ("valkey-9.1", 1, 1)];
+    let on_request = servers_with_volumes().filter(|(name, _)| *name == "redis-8.10");
+    for (name, kept, sum) in always.into_iter().chain(on_request.map(|(name, _)| (name, 0, 6))) {
         let Some(mut server) = Server::new(name, SETUPS[0]) else { continue };
         let mut connection = server.restart();
         let writes = "HSET hash a 1 b 1 c 1; MULTI; HPEXPIRE hash SHORT FIELDS 2 a b
@@ -205,7 +206,7 @@ fn the_servers_lose_the_documented_writes_to_hash_fields_that_expire() {
         assert_eq!(run(&mut server.restart(), reads), replies(kept, sum), "{name}");
     }
     let page = crate::checkout::read_file("docs/reference/lost-writes.md");
-    for words in ["Redis 7.4 to 8.8", "`HPERSIST`", "Valkey 9.0 and 9.1", "`HINCRBY`"] {
+    for words in ["Redis 7.4 to 8.10", "`HPERSIST`", "Valkey 9.0 and 9.1", "`HINCRBY`"] {
         assert!(page.contains(words), "{words}");
     }
 }
