@@ -114,6 +114,7 @@ fn a_master_that_a_person_has_chosen_is_not_moved_to_spread_the_masters() {
     cluster.nodes[chosen].freeze(NodePart::Both);
     let status = cluster.wait_for("the vote is reported", |it| {
         it.shards[0].master_change.as_ref().is_some_and(|change| !change.requested)
+            && reason(it, 0) != ClaimReason::NewCluster.cause()
     });
     assert_text("silent_master", reason(&status, 0));
 }
