@@ -23,6 +23,8 @@ use crate::helpers::servers::{query, query_redis};
 use crate::helpers::volumes::{self, recorded};
 
 const ONE_MEMBER: [&str; 1] = ["--members=n1"];
+/// A server that loads its AOF with the rights of the user `default`. Redis 8.8 no longer does.
+const CHECKS_REPLAY: &str = "redis-8.2";
 const APP_RULE: &str = "user app on >secret ~* &* +@all";
 
 /// A hive with volumes and without nodes. Its clients are the user `app`, if they have a login.
@@ -155,7 +157,7 @@ fn a_rewrite_and_a_second_start_do_not_hide_a_truncated_aof() {
 #[ignore = "a part of `tests/run all`"]
 fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
-    let Some(mut hive) = hive_with_volumes("hive", &flags, true) else { return };
+    let Some(mut hive) = hive_with_volumes(CHECKS_REPLAY, &flags, true) else { return };
     let set_default = |hive: &Hive, rights: &str| {
         write_file(hive, "users.acl", format!("{APP_RULE}\nuser default off {rights}\n"))
     };
@@ -189,7 +191,7 @@ fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
 /// Without the start script.
 #[test]
 fn a_new_node_refuses_a_default_user_that_cannot_replay_and_a_person_can_accept_a_loss() {
-    let Some(mut hive) = hive_with_volumes("hive", &ONE_MEMBER, true) else { return };
+    let Some(mut hive) = hive_with_volumes(CHECKS_REPLAY, &ONE_MEMBER, true) else { return };
     let all_rights = hive.options().redis_args.clone();
     let restrict = |hive: &mut Hive| {
         let args = &mut hive.options_mut().redis_args;

@@ -15,9 +15,11 @@ use crate::support::server_commands;
 
 /// Commands that were checked and leave nothing behind in a connection, so the table omits them.
 const REVIEWED: &str = include_str!("commands_without_effect.txt");
-/// Entries for commands of modules, of Redis Enterprise, and of Redis 8.10 and later.
-const NOT_ON_TEST_SERVERS: [&str; 6] =
-    ["BLMOVEM", "BZMOVE", "CLIENT MAINT_NOTIFICATIONS", "FT.CURSOR", "HIMPORT", "HIMPORT PREPARE"];
+/// Entries for commands of modules and of Redis Enterprise.
+const NOT_ON_TEST_SERVERS: [&str; 3] = ["BZMOVE", "CLIENT MAINT_NOTIFICATIONS", "FT.CURSOR"];
+/// These commands, with their subcommands, are only on the servers that are tested on request.
+const ONLY_ON_REQUEST: [&str; 6] =
+    ["BACKUP", "BLMOVEM", "HIMPORT", "LMOVEM", "SDIFFCARD", "SUNIONCARD"];
 
 fn command_effect(args: &str) -> CommandEffect {
     let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
@@ -107,6 +109,7 @@ fn every_command_of_every_server_was_reviewed() {
     assert!(unknown.is_empty(), "these commands are not reviewed: {unknown:#?}");
     if servers == server_names("every").len() {
         let lines = COMMAND_EFFECTS.iter().map(|(name, _)| *name).chain(REVIEWED.lines());
+        let lines = lines.filter(|name| !ONLY_ON_REQUEST.iter().any(|it| name.starts_with(it)));
         let gone: Vec<_> = lines.filter(|name| !server_command_names.contains(*name)).collect();
         assert_eq!(gone, NOT_ON_TEST_SERVERS, "entries that no server knows");
     }
