@@ -219,7 +219,7 @@ fn a_node_with_a_longer_timeout_does_not_count_as_silent() {
     let Some(hive) = Hive::with_nodes(1) else { return };
     let proxy = AppProxyProcess::start(&hive, &["--log-level=debug"]);
     put(&hive, proxy.addr, "key", "1").expect("the proxy finds the master");
-    let losses = || proxy.log().matches(" end=").count();
+    let losses = || proxy.log().matches(r#""end":"#).count();
     // A first attempt to connect may have timed out.
     let earlier = losses();
     wait::holds_for("the node stays connected", Duration::from_secs(4), || losses() == earlier);

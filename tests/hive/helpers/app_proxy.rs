@@ -31,6 +31,7 @@ impl AppProxyProcess {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut args = vec![
             "proxy".to_owned(),
+            "--log-format=json".to_owned(),
             format!("--listen={addr}"),
             format!("--service={service}"),
             format!("--dns-server={}", hive.dns().addr()),

@@ -30,7 +30,9 @@ pub const SHORT_HOLD_TIMEOUT_FLAG: &str = "--hold-timeout=2s";
 pub const SHORT_HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Every sidecar gets those of these flags that the test does not set.
-const DEFAULT_FLAGS: [&str; 6] = [
+const DEFAULT_FLAGS: [&str; 7] = [
+    // The default depends on whether the tests run in a container.
+    "--log-format=json",
     // Longer than `LONG_TIMEOUT`, so that nothing that a test waits for can be caused by them.
     "--peer-timeout=60s",
     "--redis-timeout=60s",
