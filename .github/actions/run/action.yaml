@@ -21,8 +21,9 @@ runs:
         ARGUMENTS: ${{ inputs.arguments }}
       run: |
         read -ra arguments <<<"$ARGUMENTS"
+        # sudo forbids core files, and one test needs them.
         sudo --preserve-env=HIVE_CLIENTS_NEWEST env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" \
-          .ci/run "${arguments[@]}"
+          prlimit --core=0:unlimited .ci/run "${arguments[@]}"
     - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
       if: failure()
       with:
