@@ -138,6 +138,7 @@ fn requests_that_end_a_connection_end_only_that_of_their_client(binary: &Path) {
         client.write_all(&[&encode_request(&["GET", "a"]), last].concat()).unwrap();
         assert_eq!(read_all(&client), format!("$1\r\n1\r\n{reply}"));
     }
+    proxy.wait_for("only the other clients are left", |c| c.clients == 5);
     others.iter_mut().for_each(|other| assert_eq!(other.call(&["GET", "a"]), "1"));
     assert_eq!(dedicated_count(&proxy), 0);
 }
