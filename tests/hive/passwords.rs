@@ -1,5 +1,6 @@
 //! Hives whose Redis servers require a login, and a change of the password at run time.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use hive_local::nodes::NodePart;
@@ -54,7 +55,11 @@ fn the_documented_acl_rules_suffice_for_a_sidecar() {
     let keys = assert_failover_works(&mut hive, "kept");
     assert_all_have_keys(&mut hive, 1, &keys);
     for host in 1..=3 {
-        assert_eq!(query_redis::<Vec<redis::Value>>(&hive, host, "ACL LOG"), [], "node {host}");
+        // The replication fence refuses a replica that reconnects to the old master.
+        for entry in query_redis::<Vec<HashMap<String, String>>>(&hive, host, "ACL LOG") {
+            let is_stream_user = entry["username"].starts_with("redis-hive-stream-");
+            assert!(is_stream_user && entry["reason"] == "auth", "node {host}: {entry:?}");
+        }
     }
 }
 
