@@ -11,7 +11,7 @@ use hive_test_support::client::Auth;
 use hive_test_support::hive::use_start_script;
 use hive_test_support::process::{exe, run_for_stdout};
 use hive_test_support::redis_server::RedisServer;
-use hive_test_support::servers::{find_redis, find_server};
+use hive_test_support::servers::{find_redis, find_server, product_and_version};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, create_dir, run_to_end, sorted_files, write_file};
@@ -23,9 +23,17 @@ use crate::helpers::servers::{query, query_redis};
 use crate::helpers::volumes::{self, recorded};
 
 const ONE_MEMBER: [&str; 1] = ["--members=n1"];
-/// A server that loads its AOF with the rights of the user `default`. Redis 8.8 no longer does.
-const CHECKS_REPLAY: &str = "redis-8.2";
 const APP_RULE: &str = "user app on >secret ~* &* +@all";
+
+/// A server that loads its AOF with the rights of the user `default`, which Redis no longer does
+/// since 8.8.
+fn server_that_checks_replay() -> &'static str {
+    let is_unchecked = |server: PathBuf| {
+        let (product, version) = product_and_version(&server);
+        product == "Redis" && version >= [8, 8]
+    };
+    if find_redis().is_some_and(is_unchecked) { "redis-8.2" } else { "hive" }
+}
 
 /// A hive with volumes and without nodes. Its clients are the user `app`, if they have a login.
 fn hive_with_volumes(server: &str, flags: &[&str], has_login: bool) -> Option<Hive> {
@@ -157,7 +165,9 @@ fn a_rewrite_and_a_second_start_do_not_hide_a_truncated_aof() {
 #[ignore = "a part of `tests/run all`"]
 fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
     let flags = [&QUORUM_FLAGS[..], &["--members=n1,n2,n3", "--sync-replicas=1"]].concat();
-    let Some(mut hive) = hive_with_volumes(CHECKS_REPLAY, &flags, true) else { return };
+    let Some(mut hive) = hive_with_volumes(server_that_checks_replay(), &flags, true) else {
+        return;
+    };
     let set_default = |hive: &Hive, rights: &str| {
         write_file(hive, "users.acl", format!("{APP_RULE}\nuser default off {rights}\n"))
     };
@@ -191,7 +201,9 @@ fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
 /// Without the start script.
 #[test]
 fn a_new_node_refuses_a_default_user_that_cannot_replay_and_a_person_can_accept_a_loss() {
-    let Some(mut hive) = hive_with_volumes(CHECKS_REPLAY, &ONE_MEMBER, true) else { return };
+    let Some(mut hive) = hive_with_volumes(server_that_checks_replay(), &ONE_MEMBER, true) else {
+        return;
+    };
     let all_rights = hive.options().redis_args.clone();
     let restrict = |hive: &mut Hive| {
         let args = &mut hive.options_mut().redis_args;

@@ -66,10 +66,16 @@ pub fn servers_with_volumes() -> impl Iterator<Item = (&'static str, PathBuf)> {
     tested_servers().filter(|(_, binary)| major_version(binary) >= 7)
 }
 
-pub fn major_version(server: &Path) -> u32 {
+/// "Redis" or "Valkey", and the major and minor version.
+pub fn product_and_version(server: &Path) -> (String, [u32; 2]) {
     let text = run_for_stdout(Command::new(server).arg("--version"), b"");
-    let number = text.split_once(" v=").and_then(|(_, it)| it.split('.').next()?.parse().ok());
-    number.unwrap_or_else(|| panic!("no version in {text}"))
+    let (product, version) = text.split_once(" server v=").expect(&text);
+    let number = |index| version.split('.').nth(index)?.parse().ok();
+    (product.to_owned(), [0, 1].map(|index| number(index).expect(&text)))
+}
+
+pub fn major_version(server: &Path) -> u32 {
+    product_and_version(server).1[0]
 }
 
 /// Makes a test of each function, which is called with the program of each of the
