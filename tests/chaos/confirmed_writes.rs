@@ -16,7 +16,7 @@ use crate::pairs::scenario::Scenario;
 use crate::quorum::QUORUM_ARGS;
 use crate::runner::{HiveSpec, Runner, SLOW_LOAD};
 use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+    ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult, may_lose_tail,
 };
 
 /// The old master accepts this much while it is cut off, which is more than the clients write to
@@ -28,25 +28,22 @@ const CONFIRMED_WRITES: u32 = 200;
 const KEY_SAVE_DELAY_US: u32 = 50_000;
 
 const CONFIRMED_WRITE_STEPS: [ChaosStep; 3] = [
-    ChaosStep {
-        name: "a master that was cut off returns with more bytes, and its successor dies",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: old_master_returns_with_more_bytes,
-    },
-    ChaosStep {
-        name: "a follower starts empty while it is cut off, and returns with more data",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: lone_lineage_returns_with_more_data,
-    },
+    may_lose_tail(
+        "a master that was cut off returns with more bytes, and its successor dies",
+        old_master_returns_with_more_bytes,
+    )
+    .slow(),
+    may_lose_tail(
+        "a follower starts empty while it is cut off, and returns with more data",
+        lone_lineage_returns_with_more_data,
+    )
+    .slow(),
     // This step takes a right away for good, so it comes last.
-    ChaosStep {
-        name: "sidecars without CONFIG SET restart while the old master is cut off",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: sidecars_forget_the_lineage,
-    },
+    may_lose_tail(
+        "sidecars without CONFIG SET restart while the old master is cut off",
+        sidecars_forget_the_lineage,
+    )
+    .slow(),
 ];
 
 /// The load has no large values. They would give the new master more bytes than the old one, and

@@ -9,102 +9,33 @@ use hive_test_support::chaos::{monitor, too_late};
 use hive_test_support::wait;
 
 use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+    ChaosRun, ChaosStep, RECOVERY_TIMEOUT, StepResult, lossless, may_lose_all, may_lose_tail,
 };
 
 pub const CRASH_STEPS: [ChaosStep; 10] = [
-    ChaosStep {
-        name: "the leader's sidecar is killed",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_leader_sidecar,
-    },
-    ChaosStep {
-        name: "a follower's sidecar is killed",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_follower_sidecar,
-    },
-    ChaosStep {
-        name: "all sidecars are killed at once",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_all_sidecars,
-    },
-    ChaosStep {
-        name: "the master's Redis is killed, back at once",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_master_redis,
-    },
-    ChaosStep {
-        name: "a replica's Redis is killed",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_replica_redis,
-    },
-    ChaosStep {
-        name: "the leader's pod is killed, back on its address",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_leader_pod,
-    },
-    ChaosStep {
-        name: "a follower's pod is replaced",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: replace_follower_pod,
-    },
-    ChaosStep {
-        name: "the leader's node vanishes silently and is replaced",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: power_off_leader,
-    },
-    ChaosStep {
-        name: "a Redis over its memory limit is killed",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: out_of_memory,
-    },
-    ChaosStep {
-        name: "a foreign Redis takes the address of a dead pod",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: foreign_redis_takes_address,
-    },
+    lossless("the leader's sidecar is killed", kill_leader_sidecar),
+    lossless("a follower's sidecar is killed", kill_follower_sidecar),
+    lossless("all sidecars are killed at once", kill_all_sidecars),
+    may_lose_tail("the master's Redis is killed, back at once", kill_master_redis),
+    lossless("a replica's Redis is killed", kill_replica_redis),
+    may_lose_tail("the leader's pod is killed, back on its address", kill_leader_pod),
+    lossless("a follower's pod is replaced", replace_follower_pod),
+    may_lose_tail("the leader's node vanishes silently and is replaced", power_off_leader),
+    may_lose_tail("a Redis over its memory limit is killed", out_of_memory),
+    may_lose_tail("a foreign Redis takes the address of a dead pod", foreign_redis_takes_address),
 ];
 
 /// The steps that only long runs add.
 pub const LONG_CRASH_STEPS: [ChaosStep; 2] = [
-    ChaosStep {
-        name: "all sidecars are killed in turn",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_sidecars_in_turn,
-    },
-    ChaosStep {
-        name: "two of three pods are killed at once",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: kill_two_pods,
-    },
+    lossless("all sidecars are killed in turn", kill_sidecars_in_turn),
+    may_lose_tail("two of three pods are killed at once", kill_two_pods),
 ];
 
 /// The steps that may destroy all copies.
 pub const DISASTER_STEPS: [ChaosStep; 2] = [
-    ChaosStep {
-        name: "the whole set is killed and starts anew",
-        allowed_loss: AllowedLoss::All,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: kill_all_pods,
-    },
-    ChaosStep {
-        name: "the master's Redis restarts without the boot fence",
-        allowed_loss: AllowedLoss::All,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: restart_master_unfenced,
-    },
+    may_lose_all("the whole set is killed and starts anew", kill_all_pods).slow(),
+    may_lose_all("the master's Redis restarts without the boot fence", restart_master_unfenced)
+        .slow(),
 ];
 
 fn kill_leader_sidecar(chaos: &mut ChaosRun) -> StepResult {

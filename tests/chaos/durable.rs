@@ -10,9 +10,7 @@ use crate::pairs::scenario::Scenario;
 use crate::pairs::table::Mode;
 use crate::random_faults::{inject_node_fault, undo_fault};
 use crate::runner::{HiveSpec, Runner};
-use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
-};
+use crate::step::{ChaosRun, ChaosStep, RECOVERY_TIMEOUT, StepResult, lossless, may_lose_all};
 use crate::{crashes, quorum};
 
 /// The duration of one step with random faults.
@@ -26,67 +24,40 @@ const COVERED_PER_UNCOVERED: u64 = 4;
 /// These steps have the slow timeout, because a restarted Redis must resync and a new epoch must
 /// begin before its copy is valid for `--sync-replicas` again.
 const DURABLE_STEPS: [ChaosStep; 8] = [
-    ChaosStep {
-        name: "the master's Redis is killed, other copies have every write",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crashes::kill_master_redis,
-    },
-    ChaosStep {
-        name: "the leader's pod is killed, other copies have every write",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crashes::kill_leader_pod,
-    },
-    ChaosStep {
-        name: "the leader is cut off and acknowledges nothing alone",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: quorum::isolate_quorum_leader,
-    },
-    ChaosStep {
-        name: "all sidecars are killed at once while replies wait",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crashes::kill_all_sidecars,
-    },
-    ChaosStep {
-        name: "a replica is promoted by hand and written to",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: |chaos| promote_by_hand(chaos, false),
-    },
-    ChaosStep {
-        name: "a replica is promoted by hand and written to in a pause",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: |chaos| promote_by_hand(chaos, true),
-    },
+    lossless(
+        "the master's Redis is killed, other copies have every write",
+        crashes::kill_master_redis,
+    )
+    .slow(),
+    lossless("the leader's pod is killed, other copies have every write", crashes::kill_leader_pod)
+        .slow(),
+    lossless("the leader is cut off and acknowledges nothing alone", quorum::isolate_quorum_leader)
+        .slow(),
+    lossless("all sidecars are killed at once while replies wait", crashes::kill_all_sidecars)
+        .slow(),
+    lossless("a replica is promoted by hand and written to", |chaos| promote_by_hand(chaos, false))
+        .slow(),
+    lossless("a replica is promoted by hand and written to in a pause", |chaos| {
+        promote_by_hand(chaos, true)
+    })
+    .slow(),
     RANDOM_COVERED_STEP,
     // This step leaves the hive in the middle of a rollout, so it comes last.
-    ChaosStep {
-        name: "the network splits two and two while a fourth member is added",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: split_while_growing,
-    },
+    lossless("the network splits two and two while a fourth member is added", split_while_growing)
+        .slow(),
 ];
 
-pub const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
-    name: "random faults, one copy missing at a time",
-    allowed_loss: AllowedLoss::None,
-    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-    run: |chaos| inject_random_faults(chaos, 1),
-};
+pub const RANDOM_COVERED_STEP: ChaosStep =
+    lossless("random faults, one copy missing at a time", |chaos| inject_random_faults(chaos, 1))
+        .slow();
 
 /// This step breaks two nodes at a time, which is more than `--sync-replicas 1` covers. Lost writes
 /// are printed with their cause, and do not fail the step.
-const RANDOM_UNCOVERED_STEP: ChaosStep = ChaosStep {
-    name: "random faults, two copies missing at a time",
-    allowed_loss: AllowedLoss::All,
-    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-    run: |chaos| inject_random_faults(chaos, 2),
-};
+const RANDOM_UNCOVERED_STEP: ChaosStep =
+    may_lose_all("random faults, two copies missing at a time", |chaos| {
+        inject_random_faults(chaos, 2)
+    })
+    .slow();
 
 /// Runs each step once on a hive of three members.
 pub fn run_durable(runner: &mut Runner) {

@@ -6,63 +6,21 @@ use hive_local::nodes::{NodePart, REDIS_PORT};
 use hive_test_support::chaos::{network, too_late};
 use hive_test_support::client::connect_with_timeout;
 
-use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
-};
+use crate::step::{ChaosRun, ChaosStep, StepResult, lossless, may_lose_tail};
 
 pub const FREEZE_STEPS: [ChaosStep; 6] = [
-    ChaosStep {
-        name: "the leader's sidecar is frozen for 2 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: freeze_leader_sidecar,
-    },
-    ChaosStep {
-        name: "the master's Redis is frozen for 3 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: freeze_master_briefly,
-    },
-    ChaosStep {
-        name: "the master's Redis is frozen for 9 s",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: freeze_master_long,
-    },
-    ChaosStep {
-        name: "the leader's pod is frozen for 3 s",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: freeze_leader_pod,
-    },
-    ChaosStep {
-        name: "a script blocks the master's Redis for 3 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: run_short_script,
-    },
-    ChaosStep {
-        name: "a script blocks the master's Redis for 12 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: run_long_script,
-    },
+    lossless("the leader's sidecar is frozen for 2 s", freeze_leader_sidecar),
+    lossless("the master's Redis is frozen for 3 s", freeze_master_briefly),
+    may_lose_tail("the master's Redis is frozen for 9 s", freeze_master_long).slow(),
+    may_lose_tail("the leader's pod is frozen for 3 s", freeze_leader_pod),
+    lossless("a script blocks the master's Redis for 3 s", run_short_script),
+    lossless("a script blocks the master's Redis for 12 s", run_long_script),
 ];
 
 /// The steps that only long runs add.
 pub const LONG_FREEZE_STEPS: [ChaosStep; 2] = [
-    ChaosStep {
-        name: "a follower's sidecar is frozen for 2 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: freeze_follower_sidecar,
-    },
-    ChaosStep {
-        name: "a follower's pod is frozen for 2 s",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: freeze_follower_pod,
-    },
+    lossless("a follower's sidecar is frozen for 2 s", freeze_follower_sidecar),
+    lossless("a follower's pod is frozen for 2 s", freeze_follower_pod),
 ];
 
 fn freeze_for(chaos: &mut ChaosRun, host: u8, part: NodePart, ms: u64) -> StepResult {

@@ -13,7 +13,8 @@ use hive_test_support::dns::DnsFault;
 use hive_test_support::wait;
 
 use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+    ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult, lossless,
+    may_lose_tail,
 };
 
 /// The hive waits 5 s before it replaces a master that no replica reaches. The other 2 s are for
@@ -21,100 +22,25 @@ use crate::step::{
 const UNREACHABLE_MASTER_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub const NETWORK_STEPS: [ChaosStep; 10] = [
-    ChaosStep {
-        name: "the leader is cut off",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: isolate_leader,
-    },
-    ChaosStep {
-        name: "nobody hears the leader",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: drop_leader_outbound,
-    },
-    ChaosStep {
-        name: "the peer port of the leader is cut",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: block_leader_peer_port,
-    },
-    ChaosStep {
-        name: "the Redis port of the leader is cut",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: block_leader_redis_port,
-    },
-    ChaosStep {
-        name: "the leader is unplugged and plugged in again",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: unplug_leader,
-    },
-    ChaosStep {
-        name: "10 to 30 % of the leader's packets are lost",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: drop_leader_packets,
-    },
-    ChaosStep {
-        name: "50 ms of delay on the way to the leader",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: delay_leader_traffic,
-    },
-    ChaosStep {
-        name: "DNS is silent while the leader's Redis dies",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: dns_silent,
-    },
-    ChaosStep {
-        name: "DNS is slow while a follower is replaced",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: dns_slow,
-    },
-    ChaosStep {
-        name: "DNS is stale and lists dead addresses",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: dns_stale,
-    },
+    may_lose_tail("the leader is cut off", isolate_leader),
+    may_lose_tail("nobody hears the leader", |chaos| cut_leader_one_way(chaos, true)),
+    lossless("the peer port of the leader is cut", block_leader_peer_port),
+    may_lose_tail("the Redis port of the leader is cut", block_leader_redis_port),
+    may_lose_tail("the leader is unplugged and plugged in again", unplug_leader),
+    may_lose_tail("10 to 30 % of the leader's packets are lost", drop_leader_packets),
+    lossless("50 ms of delay on the way to the leader", delay_leader_traffic),
+    may_lose_tail("DNS is silent while the leader's Redis dies", dns_silent),
+    lossless("DNS is slow while a follower is replaced", dns_slow),
+    lossless("DNS is stale and lists dead addresses", dns_stale).slow(),
 ];
 
 /// The steps that only long runs add.
 pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
-    ChaosStep {
-        name: "a follower is cut off",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: isolate_follower,
-    },
-    ChaosStep {
-        name: "the leader hears nobody",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: drop_leader_inbound,
-    },
-    ChaosStep {
-        name: "the peer port between two followers is cut",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: block_follower_peer_port,
-    },
-    ChaosStep {
-        name: "the Redis port of a follower is cut",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: block_follower_redis_port,
-    },
-    ChaosStep {
-        name: "DNS is down while a follower's sidecar restarts",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: dns_down,
-    },
+    may_lose_tail("a follower is cut off", isolate_follower),
+    may_lose_tail("the leader hears nobody", |chaos| cut_leader_one_way(chaos, false)),
+    lossless("the peer port between two followers is cut", block_follower_peer_port),
+    lossless("the Redis port of a follower is cut", block_follower_redis_port),
+    lossless("DNS is down while a follower's sidecar restarts", dns_down),
 ];
 
 /// Cuts `one` off from the `others` for at least `ms` milliseconds.
@@ -153,9 +79,10 @@ fn isolate_follower(chaos: &mut ChaosRun) -> StepResult {
     partition_for(chaos, host, &others, Ports::All, 2000)
 }
 
-fn cut_leader_one_way(chaos: &mut ChaosRun, outbound: bool) -> StepResult {
+pub fn cut_leader_one_way(chaos: &mut ChaosRun, outbound: bool) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let others = chaos.others(before.leader);
+    chaos.sleep_between(0, 400);
     chaos.hive.network.update(|net| {
         for other in others {
             let (from, to) = if outbound { (before.leader, other) } else { (other, before.leader) };
@@ -164,14 +91,6 @@ fn cut_leader_one_way(chaos: &mut ChaosRun, outbound: bool) -> StepResult {
     })?;
     chaos.sleep_between(2000, 2500);
     Ok(chaos.hive.network.update(|net| net.heal())?)
-}
-
-fn drop_leader_outbound(chaos: &mut ChaosRun) -> StepResult {
-    cut_leader_one_way(chaos, true)
-}
-
-fn drop_leader_inbound(chaos: &mut ChaosRun) -> StepResult {
-    cut_leader_one_way(chaos, false)
 }
 
 fn block_leader_peer_port(chaos: &mut ChaosRun) -> StepResult {

@@ -6,10 +6,9 @@ use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::too_late;
 use hive_test_support::chaos::workload::LoadConfig;
 
+use crate::network_faults::cut_leader_one_way;
 use crate::runner::{HiveSpec, LIGHT_LOAD, Runner};
-use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
-};
+use crate::step::{ChaosRun, ChaosStep, StepResult, may_lose_tail};
 
 /// Writers at every node, and one with slow scripts. On a busy machine a script blocks Redis for
 /// several seconds instead of one, so recovery may need [`SLOW_RECOVERY_TIMEOUT`].
@@ -17,40 +16,19 @@ const BUSY_LOAD: LoadConfig =
     LoadConfig { writers: 6, large_value_interval: None, script_seconds: 1, ..LIGHT_LOAD };
 
 const QUORUM_STEPS: [ChaosStep; 3] = [
-    ChaosStep {
-        name: "the leader is cut off at a random phase",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: isolate_quorum_leader,
-    },
-    ChaosStep {
-        name: "the leader is cut off, its pod is frozen for a while",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: isolate_and_freeze_pod,
-    },
-    ChaosStep {
-        name: "the leader's sidecar is frozen, nothing is cut",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: freeze_quorum_leader,
-    },
+    may_lose_tail("the leader is cut off at a random phase", isolate_quorum_leader).slow(),
+    may_lose_tail("the leader is cut off, its pod is frozen for a while", isolate_and_freeze_pod)
+        .slow(),
+    may_lose_tail("the leader's sidecar is frozen, nothing is cut", freeze_quorum_leader).slow(),
 ];
 
 /// The steps that only long runs add.
 const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
-    ChaosStep {
-        name: "only one direction of the leader's links lives",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: cut_random_direction,
-    },
-    ChaosStep {
-        name: "the leader is cut off, its sidecar is frozen for a while",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: RECOVERY_TIMEOUT,
-        run: isolate_and_freeze_sidecar,
-    },
+    may_lose_tail("only one direction of the leader's links lives", cut_random_direction),
+    may_lose_tail(
+        "the leader is cut off, its sidecar is frozen for a while",
+        isolate_and_freeze_sidecar,
+    ),
 ];
 
 /// The flags of a hive that has a quorum, but no `--members`.
@@ -107,18 +85,8 @@ fn isolate_and_freeze_pod(chaos: &mut ChaosRun) -> StepResult {
 }
 
 fn cut_random_direction(chaos: &mut ChaosRun) -> StepResult {
-    let before = chaos.wait_until_ready()?;
     let outbound = chaos.rng.chance(1, 2);
-    let others = chaos.others(before.leader);
-    chaos.sleep_between(0, 400);
-    chaos.hive.network.update(|net| {
-        for other in others {
-            let (from, to) = if outbound { (before.leader, other) } else { (other, before.leader) };
-            net.cut_one_way(from, to, Ports::All);
-        }
-    })?;
-    chaos.sleep_between(2000, 2500);
-    Ok(chaos.hive.network.update(|net| net.heal())?)
+    cut_leader_one_way(chaos, outbound)
 }
 
 fn freeze_quorum_leader(chaos: &mut ChaosRun) -> StepResult {

@@ -13,9 +13,7 @@ use hive_test_support::rng::Rng;
 use crate::pairs::operations::roll_out;
 use crate::pairs::scenario::Scenario;
 use crate::runner::{HiveSpec, LIGHT_LOAD, Runner};
-use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
-};
+use crate::step::{ChaosRun, RECOVERY_TIMEOUT, StepResult, lossless, may_lose_tail};
 
 /// How long a round keeps starting new faults. It ends when the last of them has ended.
 const ROUND_MS: u64 = 9_000;
@@ -24,23 +22,13 @@ const ROUND_MS: u64 = 9_000;
 pub fn run_random_mix(runner: &mut Runner, seed: u64) {
     let nodes = Rng::new(seed).between(3, if runner.long_run { 6 } else { 5 }) as usize;
     let spec = HiveSpec { nodes, ..HiveSpec::new(seed) };
-    let step = ChaosStep {
-        name: "a mix of faults",
-        allowed_loss: AllowedLoss::Tail,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: random_fault_round,
-    };
+    let step = may_lose_tail("a mix of faults", random_fault_round).slow();
     runner.run_steps(&format!("mix {seed}"), spec, &[step]);
 }
 
 /// Replaces all pods of a hive whose full syncs take a while.
 pub fn run_large_data_set(runner: &mut Runner) {
-    let step = ChaosStep {
-        name: "rolling replacement of 200 MB",
-        allowed_loss: AllowedLoss::None,
-        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: fill_and_roll,
-    };
+    let step = lossless("rolling replacement of 200 MB", fill_and_roll).slow();
     let load_config = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
     runner.run_steps("200 MB", HiveSpec { load_config, ..HiveSpec::new(runner.seed) }, &[step]);
 }

@@ -74,7 +74,7 @@ pub enum AllowedLoss {
 
 /// A fault and its repair. Afterwards the hive must have [`ChaosRun::pods`] pods.
 #[derive(Clone, Copy)]
-pub struct ChaosStep<F = fn(&mut ChaosRun) -> StepResult> {
+pub struct ChaosStep<F = Run> {
     pub name: &'static str,
     pub allowed_loss: AllowedLoss,
     /// The hive must be stable within this time after `run` returns.
@@ -82,10 +82,27 @@ pub struct ChaosStep<F = fn(&mut ChaosRun) -> StepResult> {
     pub run: F,
 }
 
+type Run = fn(&mut ChaosRun) -> StepResult;
 /// The `run` of a step that has parameters.
 pub type BoxedRun = Box<dyn Fn(&mut ChaosRun) -> StepResult>;
 
+pub const fn lossless(name: &'static str, run: Run) -> ChaosStep {
+    ChaosStep { name, allowed_loss: AllowedLoss::None, recovery_timeout: RECOVERY_TIMEOUT, run }
+}
+
+pub const fn may_lose_tail(name: &'static str, run: Run) -> ChaosStep {
+    ChaosStep { allowed_loss: AllowedLoss::Tail, ..lossless(name, run) }
+}
+
+pub const fn may_lose_all(name: &'static str, run: Run) -> ChaosStep {
+    ChaosStep { allowed_loss: AllowedLoss::All, ..lossless(name, run) }
+}
+
 impl ChaosStep {
+    pub const fn slow(self) -> Self {
+        Self { recovery_timeout: SLOW_RECOVERY_TIMEOUT, ..self }
+    }
+
     pub fn boxed(self) -> ChaosStep<BoxedRun> {
         let Self { name, allowed_loss, recovery_timeout, run } = self;
         ChaosStep { name, allowed_loss, recovery_timeout, run: Box::new(run) }

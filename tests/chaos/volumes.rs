@@ -20,8 +20,8 @@ use serde_json::Value;
 
 use crate::runner::SECRET_FILE;
 use crate::step::{
-    AllowedLoss, ChaosRun, ChaosStep, FINAL_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
-    start_nodes, wait_finally,
+    ChaosRun, ChaosStep, FINAL_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult, lossless, start_nodes,
+    wait_finally,
 };
 
 /// A hive that starts by itself first waits this long for its missing members.
@@ -29,12 +29,11 @@ const WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
 /// Nodes that have just started need less than this to load their disks and to compare them.
 const MAX_UNDECIDED: Duration = Duration::from_secs(10);
 
-pub const RESTARTS_STEP: ChaosStep = ChaosStep {
-    name: "nodes restart with their volumes while members are down",
-    allowed_loss: AllowedLoss::None,
-    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-    run: restart_beside_dead_members,
-};
+pub const RESTARTS_STEP: ChaosStep = lossless(
+    "nodes restart with their volumes while members are down",
+    restart_beside_dead_members,
+)
+.slow();
 
 /// How a hive has to start after a total outage from which a member does not return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
