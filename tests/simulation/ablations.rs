@@ -17,7 +17,9 @@ use crate::executions::{
 
 /// Asserts that seeded runs notice the ablation: it violates an invariant in a seed that the intact
 /// election passes, or it loses clearly more acknowledged writes over all seeds.
-fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation: Ablation) {
+fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablate: fn(&mut Ablation)) {
+    let mut ablation = Ablation::default();
+    ablate(&mut ablation);
     let max_seeds = 600;
     let mut ablated = FaultPlan::with_mix(mix.clone(), ablation);
     configure(&mut ablated);
@@ -106,11 +108,7 @@ fn ablation_sync_any_epoch() {
         (Fault::RedisQuickRestart, 2),
         (Fault::SidecarCrash, 2),
     ]);
-    assert_caught_by_seeds(
-        mix,
-        with_sync_replicas,
-        Ablation { sync_any_epoch: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, with_sync_replicas, |it| it.sync_any_epoch = true);
 }
 
 /// The simulator must notice if a copy that was lost is valid for `--sync-replicas` again as soon
@@ -161,11 +159,7 @@ fn frequent_faults(plan: &mut FaultPlan) {
 #[test]
 fn ablation_no_surviving_master() {
     let mix = FaultMix::new(&[(Fault::SidecarCrash, 3)]);
-    assert_caught_by_seeds(
-        mix,
-        slow_syncs,
-        Ablation { no_surviving_master: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, slow_syncs, |it| it.no_surviving_master = true);
 }
 
 /// The simulator must notice if a node votes while its Redis still replicates (ELECTION 4.5).
@@ -177,11 +171,7 @@ fn ablation_no_detach_before_vote() {
         (Fault::NodeCrash, 2),
         (Fault::RedisFreeze, 2),
     ]);
-    assert_caught_by_seeds(
-        mix,
-        frequent_faults,
-        Ablation { no_detach_before_vote: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, frequent_faults, |it| it.no_detach_before_vote = true);
 }
 
 /// The simulator must notice if the winner of an election does not compare its own copy with the
@@ -189,11 +179,7 @@ fn ablation_no_detach_before_vote() {
 #[test]
 fn ablation_no_frozen_copies() {
     let mix = FaultMix::new(&[(Fault::NodeCrash, 4), (Fault::RedisCrash, 2)]);
-    assert_caught_by_seeds(
-        mix,
-        late_streams,
-        Ablation { no_frozen_copies: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, late_streams, |it| it.no_frozen_copies = true);
 }
 
 /// The simulator must notice if a node counts its own freeze as the silence of its peers (ELECTION
@@ -313,11 +299,7 @@ fn ablation_forget_lineages() {
 fn ablation_no_vote_expiry() {
     let mix =
         FaultMix::new(&[(Fault::Partition, 3), (Fault::SidecarCrash, 3), (Fault::LossyNetwork, 2)]);
-    assert_caught_by_seeds(
-        mix,
-        frequent_faults,
-        Ablation { no_vote_expiry: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, frequent_faults, |it| it.no_vote_expiry = true);
 }
 
 /// The simulator must notice if a node obeys an order to lead an epoch that already has a leader
@@ -391,21 +373,13 @@ fn ablation_no_members_rule() {
 fn planted_vote_twice() {
     let mix =
         FaultMix::new(&[(Fault::NodeCrash, 3), (Fault::LossyNetwork, 3), (Fault::SidecarCrash, 1)]);
-    assert_caught_by_seeds(
-        mix,
-        frequent_faults,
-        Ablation { vote_twice: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, frequent_faults, |it| it.vote_twice = true);
 }
 
 #[test]
 fn planted_ignore_data_in_rank() {
     let mix = FaultMix::new(&[(Fault::PortCut, 4), (Fault::NodeCrash, 3)]);
-    assert_caught_by_seeds(
-        mix,
-        frequent_faults,
-        Ablation { ignore_data_in_rank: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, frequent_faults, |it| it.ignore_data_in_rank = true);
 }
 
 #[test]
@@ -417,21 +391,13 @@ fn planted_ips_as_text() {
 #[test]
 fn planted_promote_before_votes() {
     let mix = FaultMix::new(&[(Fault::NodeCrash, 3), (Fault::PortCut, 2), (Fault::Partition, 1)]);
-    assert_caught_by_seeds(
-        mix,
-        default_plan,
-        Ablation { promote_before_votes: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, default_plan, |it| it.promote_before_votes = true);
 }
 
 #[test]
 fn planted_keep_leading_after_restart() {
     let mix = FaultMix::new(&[(Fault::RedisQuickRestart, 4)]);
-    assert_caught_by_seeds(
-        mix,
-        default_plan,
-        Ablation { keep_leading_after_restart: true, ..Default::default() },
-    );
+    assert_caught_by_seeds(mix, default_plan, |it| it.keep_leading_after_restart = true);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use hive_simulation::history::{Dataset, WriteHistory};
 use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Ports, SimDns};
 use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
 use hive_simulation::rng::Rng;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario, try_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario, try_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{import, leader_first, one_sync_replica, volumes};
@@ -34,15 +34,13 @@ fn write(master: &mut SimRedis, history: &mut WriteHistory) {
     master.advance_offset(100);
 }
 
+fn sync_from(master: &SimRedis, started_at: u64, ends_at: u64) -> FullSync {
+    let SimRedis { replid, offset, data, .. } = *master;
+    FullSync { from: (0, 1), replid, offset, data, started_at, ends_at }
+}
+
 fn full_sync(replica: &mut SimRedis, master: &SimRedis) {
-    let sync = FullSync {
-        from: (0, 1),
-        replid: master.replid,
-        offset: master.offset,
-        data: master.data,
-        started_at: 0,
-        ends_at: 0,
-    };
+    let sync = sync_from(master, 0, 0);
     replica.start_transfer(sync);
     replica.start_load(sync);
     replica.finish_load(sync, true);
@@ -105,14 +103,7 @@ fn the_second_id_holds_up_to_the_fork_and_not_beyond() {
         PsyncReply::Full,
         "the old master wrote after the fork"
     );
-    successor.start_load(FullSync {
-        from: (0, 1),
-        replid: old.replid,
-        offset: 0,
-        data: old.data,
-        started_at: 0,
-        ends_at: 9,
-    });
+    successor.start_load(FullSync { offset: 0, ..sync_from(&old, 0, 9) });
     assert_eq!(successor.psync_reply(&sibling), PsyncReply::Refused, "-LOADING");
 }
 
@@ -121,14 +112,7 @@ fn an_aborted_transfer_keeps_the_data_and_forgets_the_cached_master() {
     let (mut rng, mut history) = (Rng::new(5), WriteHistory::default());
     let (master, mut replica) = master_and_replica(&mut rng, &mut history);
     let expected = replica.data;
-    let sync = FullSync {
-        from: (0, 1),
-        replid: master.replid,
-        offset: master.offset,
-        data: master.data,
-        started_at: 0,
-        ends_at: 9,
-    };
+    let sync = sync_from(&master, 0, 9);
     replica.start_transfer(sync);
     replica.drop_link();
     assert_eq!(replica.data, expected);
@@ -140,14 +124,7 @@ fn an_aborted_transfer_keeps_the_data_and_forgets_the_cached_master() {
 fn a_load_outlives_its_master_and_a_backlog_has_an_end() {
     let (mut rng, mut history) = (Rng::new(6), WriteHistory::default());
     let (mut master, mut replica) = master_and_replica(&mut rng, &mut history);
-    let sync = FullSync {
-        from: (0, 1),
-        replid: master.replid,
-        offset: master.offset,
-        data: master.data,
-        started_at: 5,
-        ends_at: 9,
-    };
+    let sync = sync_from(&master, 5, 9);
     replica.start_transfer(sync);
     replica.start_load(sync);
     replica.drop_link();
@@ -239,8 +216,7 @@ fn answers_are_live_stale_partial_or_none() {
 /// The checks raise no false alarm in a healthy hive.
 #[test]
 fn a_run_without_faults_violates_nothing() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_for(5 * SEC);
         w.assert_converges_without_loss(2 * SEC);

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use hive_election::{RedisAddr, RedisOrder};
 use hive_simulation::network::{DnsMode, PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::quorum_of_two;
@@ -14,8 +14,7 @@ use crate::executions::quorum_of_two;
 /// clients of the other nodes, and could lose writes or force a full sync.
 #[test]
 fn sidecars_die_one_after_another_and_the_master_stays() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         let syncs = w.invariants.full_syncs;
@@ -48,8 +47,7 @@ fn sidecars_die_one_after_another_and_the_master_stays() {
 /// and the leadership must not flap.
 #[test]
 fn a_node_without_the_peer_port_does_not_promote_its_redis() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         let syncs = w.invariants.full_syncs;
         w.isolate(C, Ports::Peer);
@@ -67,8 +65,7 @@ fn a_node_without_the_peer_port_does_not_promote_its_redis() {
 /// restarts without DNS. Nodes that have forgotten everything must not create a second master.
 #[test]
 fn sidecars_that_restart_in_an_election_make_no_second_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         let syncs = w.invariants.full_syncs;
@@ -163,8 +160,7 @@ fn list_dead_addresses(w: &mut World, addresses: usize) {
 /// that a node probes must not hide the running master, or it would be replaced.
 #[test]
 fn the_surviving_master_is_found_among_many_addresses() {
-    run_scenario(3, high_addresses, |w| {
-        w.start_hive();
+    run_on_hive(3, high_addresses, |w| {
         w.start_writers();
         list_dead_addresses(w, 120);
         w.run_for(3 * SEC);
@@ -183,8 +179,7 @@ fn the_surviving_master_is_found_among_many_addresses() {
 /// own Redis, and must probe that address although it sorts last.
 #[test]
 fn a_starting_node_finds_the_surviving_master_among_many_addresses() {
-    run_scenario(3, high_addresses, |w| {
-        w.start_hive();
+    run_on_hive(3, high_addresses, |w| {
         list_dead_addresses(w, 120);
         (A..=C).for_each(|host| w.crash_sidecar(host));
         w.run_up_to(300 * MS);
@@ -202,8 +197,7 @@ fn a_starting_node_finds_the_surviving_master_among_many_addresses() {
 /// through the addresses that their Redis servers name, or several would lead.
 #[test]
 fn nodes_find_each_other_among_too_many_addresses() {
-    run_scenario(3, high_addresses, |w| {
-        w.start_hive();
+    run_on_hive(3, high_addresses, |w| {
         list_dead_addresses(w, 300);
         (A..=C).for_each(|host| w.crash_sidecar(host));
         w.run_up_to(300 * MS);
@@ -262,8 +256,7 @@ fn a_master_that_stops_under_an_acting_leader_moves_to_a_node_with_priority_0() 
 /// Clients would get `READONLY` until `--redis-timeout` is over.
 #[test]
 fn an_acting_leader_believes_the_masters_node_that_its_master_was_demoted() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_sidecar(A);
         w.expect(3 * SEC, "another node leads", |w| w.leads(B) || w.leads(C));
         let leader = if w.leads(B) { B } else { C };
@@ -310,8 +303,7 @@ fn the_pause_of_a_former_acting_leader_does_not_outlast_the_partition() {
 /// Since their restart, B and C have never heard the node beside the master, which leads the other side of a split brain.
 #[test]
 fn no_node_is_safe_to_stop_while_the_node_of_the_master_was_never_heard() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         [B, C].into_iter().for_each(|host| w.partition(A, host, Ports::Peer));
         [B, C].into_iter().for_each(|host| w.crash_sidecar(host));
         [B, C].into_iter().for_each(|host| w.start_sidecar(host));
@@ -326,8 +318,7 @@ fn no_node_is_safe_to_stop_while_the_node_of_the_master_was_never_heard() {
 /// sidecar returns, there is no other one to tell it about that master.
 #[test]
 fn a_stale_replica_keeps_a_master_that_it_has_never_known() {
-    run_scenario(4, default_config, |w| {
-        w.start_hive();
+    run_on_hive(4, default_config, |w| {
         w.crash_sidecar(D);
         for _ in 0..2 {
             let old = w.agreed_master().expect("a master");

@@ -4,7 +4,7 @@
 use hive_election::AdminRequest;
 use hive_simulation::hosts::{ForeignRedis, host_ip};
 use hive_simulation::network::{DnsMode, Ports};
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive};
 use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{leader_first, one_sync_replica};
@@ -19,8 +19,7 @@ fn foreign_redis_replaces_a(w: &mut World, kind: ForeignRedis) {
 /// Redis, and no node may send it an order.
 #[test]
 fn no_replica_copies_a_foreign_redis_at_the_masters_address() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(B);
 
         w.power_off(A);
@@ -40,8 +39,7 @@ fn no_replica_copies_a_foreign_redis_at_the_masters_address() {
 /// startup must not begin the wait for that master again.
 #[test]
 fn a_starting_node_waits_for_a_silent_master_only_once() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, replica, other] = leader_first(w, [A, B, C]);
         w.freeze_sidecar(replica, 2 * SEC);
         w.freeze_sidecar(other, 4 * SEC);
@@ -56,8 +54,7 @@ fn a_starting_node_waits_for_a_silent_master_only_once() {
 /// itself.
 #[test]
 fn a_starting_node_detaches_its_redis_from_a_reused_address() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         let expected = w.data(B);
         w.dns.set_all_modes(DnsMode::Failing);
         if w.rng.chance(1, 2) {
@@ -83,8 +80,7 @@ fn a_starting_node_detaches_its_redis_from_a_reused_address() {
 /// over. The replicas must still be detached, or they would copy that Redis.
 #[test]
 fn replicas_are_detached_from_a_reused_address_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.admin_request(B, AdminRequest::Pause { duration: None });
         w.run_for(SEC);
         let expected = w.data(B);
@@ -105,8 +101,7 @@ fn replicas_are_detached_from_a_reused_address_in_a_pause() {
 /// foreign Redis takes.
 #[test]
 fn a_follower_that_cannot_reach_the_new_master_leaves_the_old_address() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(B);
         w.partition(B, C, Ports::Redis);
         w.power_off(A);
@@ -125,8 +120,7 @@ fn a_follower_that_cannot_reach_the_new_master_leaves_the_old_address() {
 /// address within that time. The replicas must be detached before they reconnect to it.
 #[test]
 fn replicas_are_detached_while_an_acting_leader_waits_for_the_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(B);
         let paused = w.rng.chance(1, 2);
         w.crash_sidecar(A);
@@ -152,8 +146,7 @@ fn replicas_are_detached_while_an_acting_leader_waits_for_the_master() {
 /// address. When the master wakes, they must be attached again without a full sync.
 #[test]
 fn replicas_return_to_a_hung_master_without_a_full_sync() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_sidecar(A);
         w.expect(SEC, "an acting leader leads", |w| w.leader_count() == 1);
         if w.rng.chance(1, 2) {
@@ -174,8 +167,7 @@ fn replicas_return_to_a_hung_master_without_a_full_sync() {
 /// begins. C's Redis must follow the new master before a foreign Redis takes the old address.
 #[test]
 fn a_replica_of_the_old_master_follows_the_new_one_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(C);
         w.crash_sidecar(C);
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
@@ -195,8 +187,7 @@ fn a_replica_of_the_old_master_follows_the_new_one_in_a_pause() {
 /// as proof that the leader is gone, instead of waiting for a timeout.
 #[test]
 fn a_new_pod_at_the_leaders_address_proves_that_the_leader_is_gone() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let (expected, before) = (w.data(B), w.leaderships_started());
         w.power_off(A);
         w.run_up_to(100 * MS);
@@ -213,8 +204,7 @@ fn a_new_pod_at_the_leaders_address_proves_that_the_leader_is_gone() {
 /// must not resync from the empty Redis at its master's address.
 #[test]
 fn pods_that_exchange_their_addresses_do_not_wipe_the_last_copy() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let expected = w.data(B);

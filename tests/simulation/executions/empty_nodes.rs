@@ -5,7 +5,7 @@ use hive_election::NodeRole;
 use hive_simulation::history::Dataset;
 use hive_simulation::network::{DnsMode, Ports};
 use hive_simulation::redis::ReplicaLink;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 /// C holds the data behind a partition, while the new, empty nodes A and B elect a leader. When the
@@ -213,8 +213,7 @@ fn an_empty_node_does_not_replace_the_frozen_holder_of_the_only_copy() {
 /// file must win, although it has the fewest keys and its node starts last.
 #[test]
 fn the_newest_file_wins_when_all_servers_return() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         let old = w.hosts[A].redis.clone();
         w.expire_keys(A, 20);
@@ -235,8 +234,7 @@ fn the_newest_file_wins_when_all_servers_return() {
 /// an empty master.
 #[test]
 fn a_file_wins_over_none() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "B is caught up", |w| w.is_caught_up(B, A));
         let expected = w.hosts[B].redis.clone();
@@ -253,8 +251,7 @@ fn a_file_wins_over_none() {
 /// restarts empty. A must wait for B's Redis, which has the only copy.
 #[test]
 fn an_empty_master_waits_for_a_replica_that_hangs_with_its_first_copy() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.write_some(A, 30);
         let expected = w.data(A);
         w.crash_redis(B);

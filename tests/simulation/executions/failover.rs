@@ -2,7 +2,7 @@
 
 use hive_election::{MovePolicy, RedisAddr, RedisOrder};
 use hive_simulation::network::{NetworkConditions, PathState, Ports};
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{
@@ -14,8 +14,7 @@ use crate::executions::{
 /// process would wipe the remaining copy, so the other node must lead.
 #[test]
 fn a_winner_that_restarts_empty_is_not_promoted() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(C);
         w.crash_node(A);
         (B..=C).for_each(|host| w.hosts[host].order_delay = 8 * MS);
@@ -40,8 +39,7 @@ fn a_winner_that_restarts_empty_is_not_promoted() {
 /// not win by it, or acknowledged writes would be lost.
 #[test]
 fn the_copy_that_is_ahead_wins() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.partition(A, C, Ports::Redis);
         w.partition(B, C, Ports::Redis);
         while w.hosts[B].redis.offset < w.hosts[C].redis.offset + 53_000 {
@@ -64,8 +62,7 @@ fn the_copy_that_is_ahead_wins() {
 /// clients to a read-only Redis.
 #[test]
 fn a_master_that_somebody_demotes_is_replaced() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         let epoch = w.highest_epoch();
@@ -80,8 +77,7 @@ fn a_master_that_somebody_demotes_is_replaced() {
 /// that notices later must not delay the election by another timeout.
 #[test]
 fn the_follower_that_notices_last_does_not_delay_the_election() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let (expected, before) = (w.data(B), w.leaderships_started());
         w.run_up_to(200 * MS);
         w.power_off(A);
@@ -97,8 +93,7 @@ fn the_follower_that_notices_last_does_not_delay_the_election() {
 /// node must not block the election.
 #[test]
 fn a_node_that_never_votes_or_requests_votes_blocks_no_election() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let before = w.leaderships_started();
         if w.rng.chance(1, 2) {
             let silent = if w.rng.chance(1, 2) { B } else { C };
@@ -116,8 +111,7 @@ fn a_node_that_never_votes_or_requests_votes_blocks_no_election() {
 /// without a leader.
 #[test]
 fn a_split_vote_ends_with_a_leader() {
-    run_scenario(5, default_config, |w| {
-        w.start_hive();
+    run_on_hive(5, default_config, |w| {
         let before = w.leaderships_started();
         // Only their addresses may distinguish the candidates: their copies are equal, and nodes
         // that notice the crash in the same millisecond have equal election timestamps.
@@ -131,8 +125,7 @@ fn a_split_vote_ends_with_a_leader() {
 /// expire, or the follower could never follow the old leader again.
 #[test]
 fn a_vote_for_a_candidate_that_never_leads_expires() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         for b in [B, C] {
             w.partition(A, b, Ports::Both);
         }
@@ -175,8 +168,7 @@ pub fn nine_before_ten(w: &mut World) {
 /// at once. The only remaining copy must win, although the empty nodes are the majority.
 #[test]
 fn the_only_copy_wins_over_two_servers_that_restarted_empty() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(C);
@@ -193,8 +185,7 @@ fn the_only_copy_wins_over_two_servers_that_restarted_empty() {
 /// row must not wipe the remaining copies.
 #[test]
 fn a_command_that_kills_two_masters_in_a_row_wipes_no_other_copy() {
-    run_scenario(4, default_config, |w| {
-        w.start_hive();
+    run_on_hive(4, default_config, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(C);
@@ -213,8 +204,7 @@ fn a_command_that_kills_two_masters_in_a_row_wipes_no_other_copy() {
 /// the latency must not cause further elections.
 #[test]
 fn a_failover_between_distant_sites_causes_no_further_election() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         add_site_latency(w);
         match w.rng.chance(1, 2) {
             true => w.crash_node(A),
@@ -231,8 +221,7 @@ fn a_failover_between_distant_sites_causes_no_further_election() {
 /// votes that the quorum needs, or every attempt would time out.
 #[test]
 fn busy_machines_elect_a_leader() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, ..] = leader_first(w, [A, B, C]);
         let slow = 250 * MS;
         w.hosts.iter_mut().for_each(|host| host.order_delay = slow);
@@ -249,8 +238,7 @@ fn busy_machines_elect_a_leader() {
 /// vote of A, which is lost.
 #[test]
 fn a_copy_that_answers_again_before_the_promotion_is_compared() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.block_redis_port(B, A, PathState::Dropped);
         w.hosts[A].drops_votes = true;
         w.write_some(A, 5);
@@ -271,8 +259,7 @@ fn a_copy_that_answers_again_before_the_promotion_is_compared() {
 /// disconnected.
 #[test]
 fn idle_sessions_survive_a_crash() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         w.start_writers();
         w.run_for(2 * SEC);
         let dead = w.now;
@@ -293,8 +280,7 @@ fn idle_sessions_survive_a_crash() {
 /// which counts failovers, would miss it.
 #[test]
 fn no_node_reports_a_failover_as_planned() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_node(A);
         w.expect(3 * SEC, "another node leads", |w| {
             w.agreed_leader().is_some_and(|host| host != A)
@@ -307,8 +293,7 @@ fn no_node_reports_a_failover_as_planned() {
 /// shows a detached Redis, but it must detach it again, or its promotion fails.
 #[test]
 fn a_candidate_detaches_a_redis_that_is_about_to_follow() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.hosts.iter_mut().for_each(|host| host.order_delay = 40 * MS);
         let is_attaching = |w: &World, host| {
             w.running_sidecar(host).has_pending_order(|it| matches!(it, RedisOrder::Follow(_)))

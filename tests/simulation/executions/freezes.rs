@@ -3,7 +3,7 @@
 
 use hive_election::Input;
 use hive_simulation::network::PathState;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive};
 use hive_simulation::world::{MS, SEC};
 
 use crate::executions::quorum_of_two;
@@ -12,8 +12,7 @@ use crate::executions::quorum_of_two;
 /// freeze for the leader's silence and start an election.
 #[test]
 fn a_follower_that_wakes_starts_no_election() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         let before = w.leaderships_started();
@@ -31,8 +30,7 @@ fn a_follower_that_wakes_starts_no_election() {
 /// clients could write to two masters.
 #[test]
 fn a_hung_master_wakes_as_no_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let before = w.leaderships_started();
         w.freeze_redis(A, 12 * SEC);
         w.expect(11 * SEC, "another node leads", |w| {
@@ -49,8 +47,7 @@ fn a_hung_master_wakes_as_no_master() {
 /// to wait. The end of the script must not leave a second master.
 #[test]
 fn a_script_that_outlasts_a_step_down_leaves_no_second_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.run_slow_script(A, 9 * SEC);
         w.run_up_to(2 * SEC);
         w.stop_sidecar(A);
@@ -66,8 +63,7 @@ fn a_script_that_outlasts_a_step_down_leaves_no_second_master() {
 /// as the death of a Redis.
 #[test]
 fn a_killed_connection_is_not_the_death_of_a_redis() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let before = w.leaderships_started();
         for host in A..=C {
             w.kill_connections(host);
@@ -81,8 +77,7 @@ fn a_killed_connection_is_not_the_death_of_a_redis() {
 /// The master answers `-BUSY` for seven seconds. It is alive, so it must not be replaced.
 #[test]
 fn a_master_that_is_busy_for_seven_seconds_is_not_replaced() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let before = w.leaderships_started();
         w.run_slow_script(A, 7 * SEC);
         w.run_for(10 * SEC);
@@ -96,8 +91,7 @@ fn a_master_that_is_busy_for_seven_seconds_is_not_replaced() {
 /// vanishes.
 #[test]
 fn late_loops_cause_no_election_but_notice_a_vanished_leader() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         for host in A..=C {
             w.hosts[host].throttled = true;
             w.rearm_timer(host);
@@ -118,8 +112,7 @@ fn late_loops_cause_no_election_but_notice_a_vanished_leader() {
 /// when it wakes, or the read endpoint would serve an outdated copy as one that is in sync.
 #[test]
 fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let waiting = Input::LocalRedis(w.probe(B, w.redis_addr(B)));
         w.freeze_sidecar(B, 3 * SEC);
         w.freeze_redis(B, 4 * SEC);
@@ -136,8 +129,7 @@ fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
 /// in an election. It must read its Redis before it votes, or B's copy would win.
 #[test]
 fn a_node_that_wakes_reads_its_redis_before_it_votes() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         w.config.load_time = (300 * MS, 300 * MS);
         w.crash_redis(C);
         w.start_redis(C);
@@ -163,8 +155,7 @@ fn a_node_that_wakes_reads_its_redis_before_it_votes() {
 /// Redis would replace a copy that was never ranked.
 #[test]
 fn a_redis_that_missed_an_election_copies_nothing_from_its_old_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.stall_stream(B);
         w.write_some(A, 9);
         w.expect(SEC, "C has the writes", |w| w.is_caught_up(C, A));

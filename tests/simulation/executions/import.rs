@@ -12,7 +12,7 @@ use hive_operations::old_server::REOPEN_COMMANDS;
 use hive_simulation::hosts::host_ip;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::operations::Operation;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
 use crate::executions::{leader_first, one_sync_replica, quorum_of_two, two_sync_replicas};
@@ -114,8 +114,7 @@ fn imported_data_is_not_discarded() {
 /// importing node dies as soon as the cutover has succeeded, so another node must have its data.
 #[test]
 fn an_import_with_sync_replicas_survives_the_importing_node() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [old, importer, _] = leader_first(w, [A, B, C]);
         w.write_some(old, 30);
         let import = start_import(w, importer);
@@ -136,8 +135,7 @@ fn an_import_with_sync_replicas_survives_the_importing_node() {
 /// another server would stop all writes.
 #[test]
 fn an_import_does_not_stop_writes() {
-    run_scenario(3, two_sync_replicas, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, two_sync_replicas, |w| {
         let [old, importer, _] = leader_first(w, [A, B, C]);
         w.write_some(old, 30);
         w.run_for(500 * MS);
@@ -213,8 +211,7 @@ fn an_import_gives_up_the_copy_even_if_its_data_never_arrives() {
 /// An import discards the copy of its Redis even if the master returns empty (ELECTION 2.12).
 #[test]
 fn a_copy_that_an_import_has_given_up_does_not_win_over_an_empty_one() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.write_some(A, 30);
         w.expect_in_sync(B);
         let import = start_slow_import(w, B);
@@ -241,8 +238,7 @@ pub fn start_slow_import(w: &mut World, host: usize) -> Operation {
 /// keep its route to the old master.
 #[test]
 fn an_importing_node_votes_for_an_empty_one() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         start_import(w, B);
         let votes = w.invariants.votes_sent_by(B);
         w.move_to(A, host_ip(220, 0));
@@ -351,8 +347,7 @@ fn an_import_that_is_cut_over_alone_outranks_an_earlier_restore() {
 /// If it reported the import as lost, a person would open the old server beside the hive.
 #[test]
 fn an_import_is_not_reported_as_lost_if_the_hive_has_continued_with_its_data() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, importer, other] = leader_first(w, [A, B, C]);
         let import = start_import(w, importer);
         import.request_cutover(PLAIN);
@@ -373,8 +368,7 @@ fn an_import_is_not_reported_as_lost_if_the_hive_has_continued_with_its_data() {
 /// The cutover must work without a leader, and the returning empty node must not wipe its data.
 #[test]
 fn the_cutover_works_after_the_master_of_two_nodes_has_died() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         let import = start_import(w, B);
         w.run_up_to(SEC);
         w.crash_node(A);
@@ -388,8 +382,7 @@ fn the_cutover_works_after_the_master_of_two_nodes_has_died() {
 /// B hands the leadership back to the master's node, which is no reason to give up its copy.
 #[test]
 fn an_acting_leader_keeps_its_imported_data_when_the_sidecar_of_the_master_wakes() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         let import = start_import(w, B);
         w.freeze_sidecar(A, 60 * SEC);
         w.expect(5 * SEC, "B leads", |w| w.leads(B));
@@ -523,8 +516,7 @@ fn a_cutover_that_was_suspended_is_undone() {
 /// before, also if its owner has chosen `replica-read-only no`.
 #[test]
 fn a_cutover_that_is_undone_leaves_the_old_server_as_it_was() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let (old, read_only) = (w.start_old_server(), w.config.seed.is_multiple_of(3));
         w.operations.old_server.iter_mut().for_each(|old| old.read_only = read_only);
         let import = start_import(w, B);
@@ -748,9 +740,7 @@ fn a_hive_whose_data_is_taken_over_elects_no_master() {
                 AdminRequest::Pause { duration: Some(Duration::from_secs(1)) },
             ] {
                 let token = w.admin_request(C, request);
-                w.expect(SEC, "the request is refused", |w| {
-                    w.admin_result(token) == Some(AdminResult::Conflict)
-                });
+                w.expect_answer(SEC, token, AdminResult::Conflict);
             }
             w.admin_request(B, AdminRequest::ForceResume);
             w.expect(10 * SEC, "a node leads with the data", |w| {

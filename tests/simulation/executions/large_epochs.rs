@@ -7,7 +7,7 @@ use hive_election::{
     NodeRole, Version, WallTime,
 };
 use hive_simulation::hosts::{PEER_PORT, host_ip};
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
 /// The highest epoch that a frame can carry.
@@ -112,8 +112,7 @@ fn inject_last_epoch(w: &mut World) {
 /// nodes had adopted that epoch, none would be left for these elections.
 #[test]
 fn one_frame_does_not_use_up_the_epochs() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         inject_last_epoch(w);
         w.run_for(3 * SEC);
         assert_eq!(w.agreed_leader(), Some(A), "nothing has moved");
@@ -134,8 +133,7 @@ fn one_frame_does_not_use_up_the_epochs() {
 /// to vote. A vote in that epoch would make it the hive's last election.
 #[test]
 fn one_frame_does_not_use_up_the_epochs_during_an_election() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_node(A);
         w.run_up_to(30 * MS);
         let vote_request = last_epoch_vote_request();
@@ -200,8 +198,7 @@ fn epochs_of_many_years_are_believed() {
 /// operator could end the pause.
 #[test]
 fn one_frame_does_not_pause_for_ever() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let pause = Pause { counter: 1 << 48, node: w.node_id(B), paused: true };
         inject_stray_frame(
             w,
@@ -212,9 +209,7 @@ fn one_frame_does_not_pause_for_ever() {
         for request in [AdminRequest::Pause { duration: None }, AdminRequest::Resume] {
             let target = w.rng.below(3);
             let token = w.admin_request(target, request.clone());
-            w.expect(SEC, "the request is answered", |w| {
-                w.admin_result(token) == Some(AdminResult::Done)
-            });
+            w.expect_answer(SEC, token, AdminResult::Done);
             w.run_for(SEC);
             let paused = |w: &World, host: usize| w.running_sidecar(host).election.status().paused;
             let all = (A..=C)

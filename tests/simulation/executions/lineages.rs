@@ -2,7 +2,7 @@
 
 use hive_election::{AdminRequest, RedisOrder};
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, World};
 
 /// C restarts empty while it is cut off, leads alone, and gets more keys than the hive has. With
@@ -82,8 +82,7 @@ fn nodes_with_three_rankings_elect_one_leader() {
 /// copy would be another data set, and win by its size.
 #[test]
 fn a_sidecar_that_hears_its_leader_before_its_redis_keeps_the_stored_lineage() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         w.run_for(SEC);
         w.crash_sidecar(C);

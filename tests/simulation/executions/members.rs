@@ -4,7 +4,7 @@
 use hive_election::{MembershipStatus, NodeRole};
 use hive_simulation::hosts::Host;
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 pub fn three_members(config: &mut SimConfig) {
@@ -127,8 +127,7 @@ fn the_last_data_node_serves_until_it_ends() {
 /// quorum. Both report the conflict, and the name counts again when one is gone.
 #[test]
 fn two_nodes_with_one_name_count_for_nobody() {
-    run_scenario(3, three_members, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, three_members, |w| {
         w.start_writers();
         let twin = w.new_pod_named(C);
         w.expect(5 * SEC, "both nodes report the shared name", |w| {
@@ -150,8 +149,7 @@ fn two_nodes_with_one_name_count_for_nobody() {
 /// for a conflict, which would cost the hive a vote.
 #[test]
 fn a_new_incarnation_takes_the_place_of_the_old_one() {
-    run_scenario(3, three_members, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, three_members, |w| {
         w.start_writers();
         w.power_off(C);
         let new = w.new_pod_named(C);
@@ -169,8 +167,7 @@ fn a_new_incarnation_takes_the_place_of_the_old_one() {
 /// with the old and the new list must never form two quorums.
 #[test]
 fn members_that_are_added_one_by_one_never_form_two_quorums() {
-    run_scenario(3, three_members, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, three_members, |w| {
         w.start_writers();
         for members in [4, 5] {
             let new = w.new_pod().expect("the world has room");

@@ -1,7 +1,7 @@
 //! Partitions and broken links, and how two leaders resolve a split brain (ELECTION 5).
 
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 /// The master gets 1,000 writes before its first replica attaches. Redis only counts them in its
@@ -52,8 +52,7 @@ pub fn isolated_higher_epoch(w: &mut World) {
 /// moments, both could step down, or neither.
 #[test]
 fn one_of_two_leaders_steps_down_while_clients_write_to_both() {
-    run_scenario(4, default_config, |w| {
-        w.start_hive();
+    run_on_hive(4, default_config, |w| {
         w.start_writers();
         for (a, b) in [(A, C), (A, D), (B, C), (B, D)] {
             w.partition(a, b, Ports::Both);
@@ -70,8 +69,7 @@ fn one_of_two_leaders_steps_down_while_clients_write_to_both() {
 /// brain through that node.
 #[test]
 fn two_leaders_resolve_the_split_brain_through_a_third_node() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(A, 5);
@@ -89,8 +87,7 @@ fn two_leaders_resolve_the_split_brain_through_a_third_node() {
 /// The nodes form a line. D requests no votes because C still has a leader, which E cannot know.
 #[test]
 fn a_better_candidate_that_waits_for_a_distant_leader_is_not_left_out() {
-    run_scenario(5, default_config, |w| {
-        w.start_hive();
+    run_on_hive(5, default_config, |w| {
         w.partition(A, E, Ports::Both);
         w.write_some(A, 5);
         w.run_for(500 * MS);
@@ -107,8 +104,7 @@ fn a_better_candidate_that_waits_for_a_distant_leader_is_not_left_out() {
 /// A remembers an earlier incarnation of C, which says nothing about the one that B hears now.
 #[test]
 fn a_leader_that_restarted_behind_a_broken_link_is_still_a_rival() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.crash_sidecar(C);
@@ -152,8 +148,7 @@ fn restart_behind_broken_link(w: &mut World, from_b_to_c: PathState) {
 /// its sessions must continue.
 #[test]
 fn the_winner_keeps_its_clients() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.isolate(C, Ports::Both);
         w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
@@ -233,8 +228,7 @@ fn assert_one_way_rival_loses(w: &mut World) {
 
 #[test]
 fn a_leader_does_not_give_its_data_up_for_an_empty_one_that_it_hears_one_way() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.set_path(A, B, Ports::Both, PathState::Dropped);
         w.crash_redis(B);
         w.start_redis(B);
@@ -352,8 +346,7 @@ fn the_loser_of_a_split_brain_may_stop() {
 /// its replica must follow the winner too, instead of making it step down.
 #[test]
 fn the_replica_of_the_losing_side_discards_its_copy() {
-    run_scenario(5, default_config, |w| {
-        w.start_hive();
+    run_on_hive(5, default_config, |w| {
         w.partition_groups(&[A, B, C], &[D, E]);
         w.expect(5 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.run_for(2 * SEC);
@@ -372,8 +365,7 @@ fn the_replica_of_the_losing_side_discards_its_copy() {
 /// chosen, and must neither replace what B has written since nor keep C from following.
 #[test]
 fn writes_that_arrive_after_the_choice_of_the_master_are_discarded() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.isolate(C, Ports::Both);
         w.freeze_sidecar(C, 3 * SEC);
         w.partition(A, B, Ports::Redis);

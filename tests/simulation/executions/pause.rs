@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, Input, ReplicationFault};
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World, host_name};
 
 use crate::executions::quorum_of_two;
@@ -13,7 +13,7 @@ use crate::executions::quorum_of_two;
 fn pause_via_random_node(w: &mut World) {
     let target = w.rng.below(w.hosts.len());
     let token = w.admin_request(target, AdminRequest::Pause { duration: None });
-    w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect_answer(SEC, token, AdminResult::Done);
     w.run_for(SEC);
 }
 
@@ -47,8 +47,7 @@ fn restart_leader_paused(w: &mut World, timeout: Micros) {
 /// may rank first. A must lead again with the same master, or its clients would stay held.
 #[test]
 fn the_leader_of_an_idle_hive_leads_again_after_a_restart_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         restart_leader_paused(w, 800 * MS);
         w.assert_converges_without_loss(6 * SEC);
     });
@@ -58,8 +57,7 @@ fn the_leader_of_an_idle_hive_leads_again_after_a_restart_in_a_pause() {
 /// must lead again as soon as its old lease has ended.
 #[test]
 fn the_leader_of_a_quorum_leads_again_after_a_restart_in_a_pause() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         if w.rng.chance(1, 2) {
             w.start_writers();
         }
@@ -92,8 +90,7 @@ fn several_sidecars_restart(w: &mut World) {
 /// forgotten, no other Redis may become master.
 #[test]
 fn the_master_stays_when_several_sidecars_restart_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         several_sidecars_restart(w);
     });
 }
@@ -102,8 +99,7 @@ fn the_master_stays_when_several_sidecars_restart_in_a_pause() {
 /// stay without a lease and accept no writes.
 #[test]
 fn a_quorum_gets_a_lease_again_when_several_sidecars_restart_in_a_pause() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         several_sidecars_restart(w);
     });
 }
@@ -112,13 +108,12 @@ fn a_quorum_gets_a_lease_again_when_several_sidecars_restart_in_a_pause() {
 /// the leadership must go back to A without a change of master.
 #[test]
 fn the_master_stays_when_an_acting_leader_restarts_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_sidecar(A);
         w.expect(3 * SEC, "an acting leader leads", |w| w.leader_count() == 1);
         let acting = if w.leads(B) { B } else { C };
         let token = w.admin_request(acting, AdminRequest::Pause { duration: None });
-        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_answer(SEC, token, AdminResult::Done);
         w.run_for(400 * MS);
         w.crash_sidecar(acting);
         w.run_up_to(SEC);
@@ -135,8 +130,7 @@ fn the_master_stays_when_an_acting_leader_restarts_in_a_pause() {
 /// to the master all the time.
 #[test]
 fn routes_stay_while_the_leaders_sidecar_is_down_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         pause_via_random_node(w);
         w.crash_sidecar(A);
@@ -147,7 +141,7 @@ fn routes_stay_while_the_leaders_sidecar_is_down_in_a_pause() {
         assert!(w.routes_to(A, A), "A's own clients are served again");
         assert_eq!(w.masters_announced(), 1);
         let token = w.admin_request(C, AdminRequest::Resume);
-        w.expect(SEC, "resumed", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_answer(SEC, token, AdminResult::Done);
         w.assert_converges_without_loss(6 * SEC);
     });
 }
@@ -156,8 +150,7 @@ fn routes_stay_while_the_leaders_sidecar_is_down_in_a_pause() {
 /// pause ends, and the empty Redis must never be promoted.
 #[test]
 fn nobody_fails_over_in_pause_mode() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let expected = w.data(B);
         w.admin_request(B, AdminRequest::Pause { duration: None });
         w.run_for(SEC);
@@ -174,12 +167,11 @@ fn nobody_fails_over_in_pause_mode() {
 /// with it. Each node must end the pause by itself, or the master would never be replaced.
 #[test]
 fn a_pause_with_an_end_needs_nobody_to_end_it() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let duration = Some(Duration::from_secs(5));
         let target = w.rng.below(3);
         let token = w.admin_request(target, AdminRequest::Pause { duration });
-        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_answer(SEC, token, AdminResult::Done);
         w.run_for(SEC);
         w.crash_node(A);
         w.assert_always(3 * SEC, "no other master", |w| !w.is_master(B) && !w.is_master(C));
@@ -194,8 +186,7 @@ fn a_pause_with_an_end_needs_nobody_to_end_it() {
 /// would keep accepting writes.
 #[test]
 fn one_of_two_leaders_steps_down_despite_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let forgets = w.rng.chance(1, 2);
         if forgets {
             pause_via_random_node(w);
@@ -209,7 +200,7 @@ fn one_of_two_leaders_steps_down_despite_a_pause() {
         w.expect(12 * SEC, "C leads alone", |w| w.leads(C));
         if !forgets {
             let token = w.admin_request(A, AdminRequest::Pause { duration: None });
-            w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+            w.expect_answer(SEC, token, AdminResult::Done);
         }
         w.write_some(C, 20);
         w.write_some(A, 60);
@@ -233,8 +224,7 @@ fn one_of_two_leaders_steps_down_despite_a_pause() {
 /// switchover must be undone, so that the master does not move in a pause.
 #[test]
 fn a_pause_undoes_a_switchover() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         let switchover_token = w.admin_request(A, AdminRequest::Switchover { to: None });
         let changes = |w: &World| !w.running_sidecar(A).election.status().activity.is_empty();
@@ -299,8 +289,7 @@ fn a_node_that_has_just_started_lets_a_switchover_complete_in_a_pause() {
 /// master dies, and all sidecars restart in turn. They must not take that switchover for unfinished.
 #[test]
 fn restarted_nodes_do_not_fail_over_in_a_pause_that_follows_a_switchover() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
         w.expect(SEC, "B leads", |w| w.agreed_leader() == Some(B));
         pause_via_random_node(w);
@@ -317,8 +306,7 @@ fn restarted_nodes_do_not_fail_over_in_a_pause_that_follows_a_switchover() {
 /// gets its replica: it must not accept writes as the only copy.
 #[test]
 fn a_pause_during_a_failover_leaves_no_master_without_a_replica() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.crash_node(A);
         w.run_up_to(30 * MS);
         let target = w.rng.between(B as u64, C as u64 + 1) as usize;
@@ -337,8 +325,7 @@ fn a_pause_during_a_failover_leaves_no_master_without_a_replica() {
 /// meanwhile. The loser's copy is then larger, but must not win when the pause ends.
 #[test]
 fn a_split_brain_resolution_outlives_a_long_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 60);
         w.isolate(C, Ports::Both);
         w.crash_node(C);
@@ -384,8 +371,7 @@ fn leader_is_lost_in_pause(w: &mut World) {
 /// which keeps the same master.
 #[test]
 fn a_pause_does_not_prevent_an_acting_leader() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         leader_is_lost_in_pause(w);
     });
 }
@@ -394,8 +380,7 @@ fn a_pause_does_not_prevent_an_acting_leader() {
 /// would have a lease, and all writes would stop.
 #[test]
 fn a_pause_does_not_prevent_an_acting_leader_with_a_quorum() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         leader_is_lost_in_pause(w);
     });
 }
@@ -403,8 +388,7 @@ fn a_pause_does_not_prevent_an_acting_leader_with_a_quorum() {
 /// A pause starts no full sync, so the replica could not be attached again.
 #[test]
 fn a_replica_that_has_skipped_a_write_stays_attached_in_a_pause() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 10);
         pause_via_random_node(w);
         let fault = Input::ReplicationFault(ReplicationFault::SkippedWrite);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hive_election::AdminRequest;
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{add_site_latency, quorum_of_two};
@@ -30,8 +30,7 @@ fn slow_down_commands(w: &mut World) {
 /// again.
 #[test]
 fn a_healthy_quorum_holds_nobody() {
-    run_scenario(3, busy_quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, busy_quorum_of_two, |w| {
         w.start_writers();
         let held = w.clients.held;
         w.run_for(20 * SEC);
@@ -73,8 +72,7 @@ fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
 /// acknowledge a write that the new one lacks.
 #[test]
 fn a_switchover_with_a_quorum_loses_nothing() {
-    run_scenario(3, busy_quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, busy_quorum_of_two, |w| {
         w.start_writers();
         slow_down_commands(w);
         w.run_up_to(SEC);
@@ -165,8 +163,7 @@ pub fn frozen_leader(w: &mut World) {
 /// the old master acknowledges nothing when it wakes.
 #[test]
 fn a_lease_expires_while_the_leader_is_frozen() {
-    run_scenario(3, busy_quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, busy_quorum_of_two, |w| {
         w.start_writers();
         slow_down_commands(w);
         w.run_up_to(SEC);
@@ -273,8 +270,7 @@ fn repeated_master_changes(w: &mut World) {
 /// every election.
 #[test]
 fn a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
-    run_scenario(3, busy_quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, busy_quorum_of_two, |w| {
         w.isolate(A, Ports::Both);
         w.write_some(A, 3);
         let successor = |w: &World| [B, C].into_iter().find(|host| w.leads(*host));
@@ -298,8 +294,7 @@ fn a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
 /// leaders would change without any fault.
 #[test]
 fn a_quorum_over_distant_sites_holds_nobody() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         add_site_latency(w);
         let (held, epoch) = (w.clients.held, w.highest_epoch());
         w.run_for(20 * SEC);
@@ -312,8 +307,7 @@ fn a_quorum_over_distant_sites_holds_nobody() {
 /// must not wait for it: they elect the best copy that they can.
 #[test]
 fn a_better_copy_that_cannot_get_a_quorum_is_passed_over() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
         w.expect(3 * SEC, "B leads", |w| w.agreed_master() == Some(B));
         w.run_for(2 * SEC);

@@ -3,7 +3,9 @@
 
 use hive_election::{AdminRequest, AdminResult, Input};
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario, try_scenario};
+use hive_simulation::scenario::{
+    A, B, C, D, default_config, run_on_hive, run_scenario, try_scenario,
+};
 use hive_simulation::world::{SEC, SimConfig, World};
 
 /// Blocks the master's Redis port for both followers, and expects one of them to take over for
@@ -43,8 +45,7 @@ fn a_master_whose_port_refuses_connections_is_replaced() {
 /// reaches more nodes, and must not alternate between the two.
 #[test]
 fn in_a_chain_one_in_the_middle_leads() {
-    run_scenario(4, default_config, |w| {
-        w.start_hive();
+    run_on_hive(4, default_config, |w| {
         w.start_writers();
         for (a, b) in [(A, C), (A, D), (B, D)] {
             w.partition(a, b, Ports::Peer);
@@ -67,8 +68,7 @@ fn in_a_chain_one_in_the_middle_leads() {
 /// once, but not back and forth.
 #[test]
 fn the_leader_behind_a_broken_link_is_replaced_once() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         let before = w.leaderships_started();
         w.partition(A, B, Ports::Peer);
@@ -83,8 +83,7 @@ fn the_leader_behind_a_broken_link_is_replaced_once() {
 /// ports work. They must not take the master from each other again and again.
 #[test]
 fn two_nodes_without_peer_ports_do_not_pass_the_master_to_and_fro() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.start_writers();
         w.set_path(A, B, Ports::Peer, PathState::Refused);
         w.set_path(B, A, Ports::Peer, PathState::Refused);
@@ -121,8 +120,7 @@ fn of_two_nodes_the_blocked_one_is_unusable() {
 /// counted as unusable, no node would serve clients.
 #[test]
 fn of_two_nodes_that_block_each_other_one_stays_usable() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.partition(A, B, Ports::Redis);
         w.assert_always(60 * SEC, "one node is usable", |w| w.is_usable(A) || w.is_usable(B));
     });
@@ -156,8 +154,7 @@ fn port_of_b_is_blocked(w: &mut World, path: PathState) {
 /// to catch up.
 #[test]
 fn the_leader_does_not_wait_for_a_replica_whose_link_is_blocked() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.block_redis_port(C, A, PathState::Dropped);
         w.run_for(3 * SEC);
@@ -177,8 +174,7 @@ fn the_leader_does_not_wait_for_a_replica_whose_link_is_blocked() {
 /// hand over to a follower, although the best candidate changes meanwhile.
 #[test]
 fn an_unreachable_master_moves_although_the_best_candidate_changes() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         [B, C].into_iter().for_each(|client| w.block_redis_port(client, A, PathState::Dropped));
         w.expect(7 * SEC, "B or C leads", |w| w.agreed_leader().is_some_and(|host| host != A));
@@ -209,8 +205,7 @@ fn report_refused_replicas(w: &mut World, host: usize) {
 /// them. The master must move to C.
 #[test]
 fn a_master_that_refuses_new_replicas_hands_over() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         [A, B].into_iter().for_each(|host| report_refused_replicas(w, host));
         w.expect(8 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
@@ -225,8 +220,7 @@ fn a_master_that_refuses_new_replicas_hands_over() {
 /// nodes unusable nor prevent a switchover.
 #[test]
 fn nodes_that_all_refuse_new_replicas_serve_and_switch_over() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         (A..=C).for_each(|host| report_refused_replicas(w, host));
         w.run_for(SEC);
@@ -234,9 +228,7 @@ fn nodes_that_all_refuse_new_replicas_serve_and_switch_over() {
             (A..=C).all(|host| w.is_usable(host)) && w.agreed_leader() == Some(A)
         });
         let token = w.admin_request(B, AdminRequest::Switchover { to: None });
-        w.expect(3 * SEC, "the switchover is done", |w| {
-            w.admin_result(token) == Some(AdminResult::Done)
-        });
+        w.expect_answer(3 * SEC, token, AdminResult::Done);
         w.assert_converges_without_loss(3 * SEC);
     });
 }

@@ -6,7 +6,7 @@ use hive_simulation::hosts::{ForeignRedis, host_ip};
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
 use hive_simulation::redis::Server;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
 use hive_status::problem::{Code, Loss};
 
@@ -171,8 +171,7 @@ fn a_new_redis_gets_no_record_of_the_old_one() {
 /// take over without an election.
 #[test]
 fn the_leader_hands_over_to_the_replica_that_reaches_its_redis() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [master, cut_off, in_sync] = leader_first(w, [A, B, C]);
         let vote_requests = w.invariants.vote_requests;
         w.start_writer(master);
@@ -297,8 +296,7 @@ fn five_durable_members(config: &mut SimConfig) {
 /// The master's node hears one other node, which must not return the leadership to it.
 #[test]
 fn a_node_that_hears_no_quorum_gets_no_leadership() {
-    run_scenario(5, five_durable_members, |w| {
-        w.start_sync_hive();
+    run_on_hive(5, five_durable_members, |w| {
         w.start_writers();
         w.run_for(2 * SEC);
         let master = w.agreed_master().expect("the nodes agree");
@@ -384,8 +382,7 @@ fn a_node_whose_disk_fails_ranks_last() {
 /// After a split brain, the better copy hangs beside its running sidecar.
 #[test]
 fn a_copy_that_hangs_does_not_outrank_a_master_that_answers() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_for(SEC);
         w.crash_sidecar(A);
@@ -528,8 +525,7 @@ fn an_acting_leader_lets_the_only_other_copy_finish_its_full_sync() {
 /// sidecar, so it has an older term when its sidecar returns. The hive must report that loss.
 #[test]
 fn a_replica_that_has_hung_is_promoted_beside_a_better_copy_without_a_sidecar() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.freeze_redis(B, 1_000 * SEC);
         [A, C].into_iter().for_each(|host| w.crash_sidecar(host));
         w.start_writer(B);
@@ -637,8 +633,7 @@ fn writes_beyond_the_record_of_a_replica_are_rescued() {
         durable_volumes(config);
         (config.quorum, config.members) = (3, 5);
     };
-    run_scenario(5, five_members, |w| {
-        w.start_sync_hive();
+    run_on_hive(5, five_members, |w| {
         let master = w.agreed_master().expect("a master");
         let [second, unrecorded, behind @ ..] = [1, 2, 3, 4].map(|it| (master + it) % 5);
         w.write_some(master, 5);

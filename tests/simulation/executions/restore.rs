@@ -10,7 +10,7 @@ use hive_simulation::history::Dataset;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::operations::{BROKEN_UPLOAD, BackupFile, Operation};
 use hive_simulation::redis::ReplicaLink;
-use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{leader_first, move_policy, one_sync_replica, two_sync_replicas};
@@ -79,8 +79,7 @@ fn slow_restores_with_sync(config: &mut SimConfig) {
 /// must replace the larger data set on every node, and stay.
 #[test]
 fn every_node_takes_the_data_of_the_file_while_clients_write() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 100);
         let (restore, data) = w.restore(B, 10);
         w.write_some(A, 20);
@@ -97,8 +96,7 @@ fn every_node_takes_the_data_of_the_file_while_clients_write() {
 /// When they return, neither their epochs nor their size may bring the old data back.
 #[test]
 fn nodes_that_were_away_take_the_restored_data() {
-    run_scenario(5, default_config, |w| {
-        w.start_hive();
+    run_on_hive(5, default_config, |w| {
         w.partition_groups(&[A, B, C], &[D, E]);
         w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
         w.write_some(D, 200);
@@ -144,8 +142,7 @@ fn a_node_that_was_suspended_during_a_restore_keeps_its_old_term() {
 /// C is told to follow the restored master, but its full sync from the old one ends first.
 #[test]
 fn old_data_that_arrives_after_a_restore_keeps_its_old_term() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         let (restore, data) = w.restore(B, 10);
         w.expect(5 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
         w.crash_redis(C);
@@ -165,8 +162,7 @@ fn old_data_that_arrives_after_a_restore_keeps_its_old_term() {
 /// The last `INFO` of C shows a link to A, which is the master again, at a lower offset.
 #[test]
 fn a_replica_that_hangs_through_two_restores_keeps_its_old_term() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 500);
         let (first, _) = w.restore(B, 3);
         w.expect(5 * SEC, "B loads the file", |w| w.hosts[B].redis.is_loading());
@@ -184,8 +180,7 @@ fn a_replica_that_hangs_through_two_restores_keeps_its_old_term() {
 /// B misses the request to hold its clients, and copies the old data while the leader waits for it.
 #[test]
 fn a_restore_that_is_ended_during_its_switchover_loses_no_write() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         let (restore, data) = w.restore(B, 10);
         w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
@@ -284,8 +279,7 @@ fn sessions_end_if_their_master_has_got_other_data_meanwhile() {
 /// (INV-58).
 #[test]
 fn superseded_data_does_not_count_as_a_copy() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [master, loader, lagging] = leader_first(w, [A, B, C]);
         w.block_redis_port(lagging, master, PathState::Dropped);
         w.write_some(master, 20);
@@ -394,8 +388,7 @@ fn miss_the_second_restore(w: &mut World, sidecar_runs_briefly: bool) {
 /// the restored copy.
 #[test]
 fn a_failover_does_not_cancel_a_restore() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         let (restore, data) = w.restore(B, 10);
         w.run_for(50 * MS);
         w.run_up_to(1_500 * MS);
@@ -411,8 +404,7 @@ fn a_failover_does_not_cancel_a_restore() {
 /// without the loss of any data.
 #[test]
 fn a_file_that_breaks_off_changes_nothing() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         w.write_some(A, 20);
         let (restore, _) = w.restore(B, 10);
         w.run_for(MS);
@@ -428,8 +420,7 @@ fn a_file_that_breaks_off_changes_nothing() {
 /// loaded data must not replace the data of the hive by accident.
 #[test]
 fn a_load_whose_sidecar_restarts_replaces_no_data() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         w.write_some(A, 5);
         let expected = w.data(A);
         w.restore(B, 500);
@@ -518,8 +509,7 @@ fn a_restore_that_the_person_has_ended_does_not_complete_later() {
 /// leader hands over before it hears that the copy is revoked.
 #[test]
 fn a_restore_that_is_ended_at_the_last_moment_has_a_true_result() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         w.net.extra_latency = 40 * MS;
         let (restore, data) = w.restore(B, 10);
         w.expect(5 * SEC, "the file is loaded", |w| w.data(B) == data);
@@ -533,8 +523,7 @@ fn a_restore_that_is_ended_at_the_last_moment_has_a_true_result() {
 /// must not end the restore.
 #[test]
 fn a_failing_import_does_not_cancel_a_restore() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         w.config.rescue = true;
         let import = w.import(B);
         w.run_for(50 * MS);
@@ -551,8 +540,7 @@ fn a_failing_import_does_not_cancel_a_restore() {
 /// promoted by an `INFO` from before the load.
 #[test]
 fn a_restore_begins_during_a_switchover_to_its_node() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 20);
         w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].ip) });
         w.run_up_to(15 * MS);
@@ -565,8 +553,7 @@ fn a_restore_begins_during_a_switchover_to_its_node() {
 /// must not complete the restore and wipe these writes.
 #[test]
 fn a_suspended_node_does_not_complete_its_restore() {
-    run_scenario(3, slow_restores, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_restores, |w| {
         w.restore(B, 10);
         w.run_for(50 * MS);
         w.run_up_to(1_500 * MS);
@@ -684,8 +671,7 @@ fn a_restore_with_sync_replicas_survives_the_restoring_node() {
 /// must not get stuck or lose an acknowledged write.
 #[test]
 fn a_death_during_a_restore_with_sync_replicas_loses_no_write() {
-    run_scenario(3, slow_restores_with_sync, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, slow_restores_with_sync, |w| {
         let [old, host, other] = leader_first(w, [A, B, C]);
         w.start_writers();
         w.restore(host, 10);
@@ -726,8 +712,7 @@ fn a_restored_master_is_cut_off_before_it_has_a_replica() {
 /// old data, and the same node must be able to restore the file once the port is open.
 #[test]
 fn a_restore_fails_if_no_node_can_copy_its_master() {
-    run_scenario(3, slow_restores_with_sync, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, slow_restores_with_sync, |w| {
         let [old, host, other] = leader_first(w, [A, B, C]);
         let set_port = |w: &mut World, state: PathState| {
             [old, other].into_iter().for_each(|client| w.block_redis_port(client, host, state));
@@ -753,8 +738,7 @@ fn a_restore_fails_if_no_node_can_copy_its_master() {
 /// a new epoch, which needs the dead node.
 #[test]
 fn a_full_sync_of_redis_6_2_does_not_lose_the_copy() {
-    run_scenario(3, slow_restores_with_sync, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, slow_restores_with_sync, |w| {
         let [old, host, other] = leader_first(w, [A, B, C]);
         let (restore, data) = w.restore(host, 10);
         w.expect(5 * SEC, "the third node copies the new master", |w| {
@@ -922,8 +906,7 @@ fn a_backup_does_not_replace_data() {
 /// was written meanwhile would describe the file as the data of the hive (INV-53).
 #[test]
 fn no_record_is_written_while_the_order_of_a_cancelled_restore_is_under_way() {
-    run_scenario(3, super::volumes::durable_volumes, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, super::volumes::durable_volumes, |w| {
         let [_, loader, _] = leader_first(w, [A, B, C]);
         w.hosts[loader].order_delay = 400 * MS;
         let (restore, _) = w.restore(loader, 10);

@@ -4,7 +4,7 @@
 use hive_election::reasons::CANNOT_CONFIRM_MESSAGE;
 use hive_election::{AdminRequest, AdminResult, HexId, Input};
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, E, run_scenario};
+use hive_simulation::scenario::{A, B, C, E, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World, host_name};
 
 use super::volumes::durable_volumes;
@@ -38,8 +38,7 @@ fn three_of_five_copies_elect_beside_a_member_that_has_restarted_empty() {
     let five_members = |config: &mut SimConfig| {
         (config.members, config.quorum, config.sync_replicas) = (5, 3, 2);
     };
-    run_scenario(5, five_members, |w| {
-        w.start_sync_hive();
+    run_on_hive(5, five_members, |w| {
         expect_writes(w, A, SEC);
         let master = w.agreed_master().expect("the nodes agree");
         let dead = if master == E { A } else { E };
@@ -62,7 +61,7 @@ fn a_hive_that_has_started_without_a_member_outlives_the_loss_of_its_lease() {
         w.run_for(3 * SEC);
         let names = vec![host_name(missing).to_owned()];
         let token = w.admin_request(one, AdminRequest::StartWithout(names));
-        w.expect(8 * SEC, "it starts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_answer(8 * SEC, token, AdminResult::Done);
         expect_writes(w, one, 5 * SEC);
         assert!(w.sync_seen_by(one).in_force);
         w.run_for(8 * SEC);

@@ -3,7 +3,7 @@
 
 use hive_election::{NodeRole, StopObstacle};
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{
@@ -14,8 +14,7 @@ use crate::executions::{
 /// pause writes for longer, and could lose some.
 #[test]
 fn a_leader_that_stops_hands_over() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         let syncs = w.invariants.full_syncs;
@@ -217,8 +216,7 @@ fn realistic_pods(config: &mut SimConfig) {
 /// must not all exit in reliance on each other: one must stay until a new pod has the data.
 #[test]
 fn one_pod_stays_when_all_are_deleted_at_once() {
-    run_scenario(3, realistic_pods, |w| {
-        w.start_hive();
+    run_on_hive(3, realistic_pods, |w| {
         w.start_writers();
         w.run_up_to(2 * SEC);
         for old in [B, A, C] {
@@ -239,8 +237,7 @@ fn one_pod_stays_when_all_are_deleted_at_once() {
 /// up on the third node in that time, or writes would be lost.
 #[test]
 fn the_master_moves_in_time_when_two_machines_are_reclaimed() {
-    run_scenario(3, realistic_pods, |w| {
-        w.start_hive();
+    run_on_hive(3, realistic_pods, |w| {
         w.start_writers();
         w.run_up_to(2 * SEC);
         for old in [A, B] {
@@ -263,8 +260,7 @@ fn the_master_moves_in_time_when_two_machines_are_reclaimed() {
 /// others and is deleted at once. Its longer copy must not replace what the others have written.
 #[test]
 fn a_replaced_master_that_returns_and_is_deleted_replaces_no_data() {
-    run_scenario(3, realistic_pods, |w| {
-        w.start_hive();
+    run_on_hive(3, realistic_pods, |w| {
         w.isolate(A, Ports::Both);
         w.expect(5 * SEC, "another node leads", |w| w.is_master(B) || w.is_master(C));
         w.hosts[A].listed = false;
@@ -403,8 +399,7 @@ fn stop_obstacles(w: &World, reporter: usize, host: usize) -> Vec<StopObstacle> 
 /// A reaches both other nodes, but without A those two would be no quorum.
 #[test]
 fn no_node_is_safe_to_stop_while_two_others_do_not_hear_each_other() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         w.expect(3 * SEC, "A may stop", |w| stop_obstacles(w, A, A).is_empty());
         w.set_path(B, C, Ports::Peer, PathState::Dropped);
         let obstacle = StopObstacle::NotHeard { node: w.node_id(B), by: w.node_id(C) };
@@ -426,8 +421,7 @@ fn no_node_is_safe_to_stop_while_a_peer_hears_a_node_that_this_one_does_not() {
 /// B could become the master, and then the clients of C could not write. B itself may stop.
 #[test]
 fn the_master_is_not_safe_to_stop_while_a_node_cannot_use_the_redis_of_a_successor() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.expect(3 * SEC, "A may stop", |w| stop_obstacles(w, A, A).is_empty());
         w.block_redis_port(C, B, PathState::Refused);
         let expected = [StopObstacle::RedisUnusable { node: w.node_id(B), by: w.node_id(C) }];
@@ -452,8 +446,7 @@ fn no_copy_is_safe_to_stop_if_min_replicas_to_write_needs_it() {
 /// The sidecar has restarted beside a long script, so it has never read its Redis (INV-42).
 #[test]
 fn a_sidecar_that_has_never_read_its_busy_redis_stays_with_the_last_copy() {
-    run_scenario(1, default_config, |w| {
-        w.start_hive();
+    run_on_hive(1, default_config, |w| {
         w.run_slow_script(A, 3 * SEC);
         w.crash_sidecar(A);
         w.start_sidecar(A);

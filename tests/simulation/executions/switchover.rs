@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use hive_election::{AdminRequest, AdminResult, MovePolicy, RedisOrder, Route};
 use hive_simulation::hosts::host_ip;
 use hive_simulation::network::{DnsMode, PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
 
 use crate::executions::{frequent_writes, move_policy, one_sync_replica, take_master_changes};
@@ -46,8 +46,7 @@ fn successor(w: &World) -> usize {
 /// pause of more than 60 ms.
 #[test]
 fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         w.start_writers();
         w.run_for(SEC);
         let (errors, syncs) = (w.clients.errors, w.invariants.full_syncs);
@@ -55,9 +54,7 @@ fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
         let target = w.rng.below(3);
         let (token, started) = (request_switchover(w, target, Some(C)), w.now);
         w.expect(3 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
-        w.expect(SEC, "the request is answered", |w| {
-            w.admin_result(token) == Some(AdminResult::Done)
-        });
+        w.expect_answer(SEC, token, AdminResult::Done);
         let late = w.now - started;
         assert!(late <= 60 * MS, "agreed after {} ms", late / MS);
         let (longest_gap, errors) = (w.clients.longest_gap / MS, w.clients.errors - errors);
@@ -76,8 +73,7 @@ fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
 /// for that latency, or it would always be undone.
 #[test]
 fn a_switchover_between_distant_sites_is_not_undone() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         w.net.extra_latency = 40 * MS;
         w.start_writers();
         w.run_for(3 * SEC);
@@ -85,13 +81,7 @@ fn a_switchover_between_distant_sites_is_not_undone() {
         w.clients.longest_gap = 0;
         let target = w.rng.below(3);
         let token = request_switchover(w, target, Some(C));
-        w.expect(3 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
-        assert_eq!(
-            w.admin_result(token),
-            Some(AdminResult::Done),
-            "{}",
-            w.invariants.admin_requests[0].text
-        );
+        w.expect_answer(3 * SEC, token, AdminResult::Done);
         w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
         let longest_gap = w.clients.longest_gap / MS;
         assert!(longest_gap <= 600, "a pause of {longest_gap} ms");
@@ -115,13 +105,7 @@ fn a_switchover_right_after_the_start_is_not_undone() {
         w.clients.longest_gap = 0;
         let target = w.rng.below(3);
         let token = request_switchover(w, target, None);
-        w.expect(4 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
-        assert_eq!(
-            w.admin_result(token),
-            Some(AdminResult::Done),
-            "{}",
-            w.invariants.admin_requests[0].text
-        );
+        w.expect_answer(4 * SEC, token, AdminResult::Done);
         w.expect(SEC, "another node leads", |w| w.agreed_leader().is_some_and(|at| at != master));
         let longest_gap = w.clients.longest_gap / MS;
         assert!(longest_gap <= 60, "a pause of {longest_gap} ms");
@@ -216,8 +200,7 @@ fn assert_serves_again(w: &mut World, master: usize) {
 /// arrives. It must wait for the order instead of starting an election.
 #[test]
 fn a_successor_waits_for_its_order() {
-    run_scenario(3, frequent_writes, |w| {
-        w.start_hive();
+    run_on_hive(3, frequent_writes, |w| {
         w.run_for(SEC);
         let (token, vote_requests) =
             (request_switchover(w, A, Some(C)), w.invariants.vote_requests);
@@ -230,9 +213,7 @@ fn a_successor_waits_for_its_order() {
         // C's confirmation of the hold is on its way. All later frames from A to C are delayed.
         w.delay_frames(A, C, 25 * MS);
         w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
-        w.expect(SEC, "the request is answered", |w| {
-            w.admin_result(token) == Some(AdminResult::Done)
-        });
+        w.expect_answer(SEC, token, AdminResult::Done);
         assert_eq!(w.invariants.vote_requests, vote_requests, "no node requested votes");
         w.assert_converges_without_loss(3 * SEC);
     });
@@ -271,7 +252,7 @@ fn successor_is_silent_at_first(
     let probes = probes(w) - before;
     assert!(expected_probes.contains(&probes), "{probes} probes");
     w.block_redis_port(A, C, PathState::Open);
-    w.expect(SEC, "the request is answered", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect_answer(SEC, token, AdminResult::Done);
     w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
     w.assert_converges_without_loss(3 * SEC);
 }
@@ -280,8 +261,7 @@ fn successor_is_silent_at_first(
 /// replicate from newer ones. The reported text must explain that choice.
 #[test]
 fn the_oldest_version_takes_over() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         for host in [A, B] {
             w.hosts[host].redis.version.minor = 4;
         }
@@ -298,31 +278,26 @@ fn the_oldest_version_takes_over() {
 /// with the matching result, instead of starting and moving the master.
 #[test]
 fn a_switchover_that_cannot_be_is_refused() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let before = w.leaderships_started();
         let unknown = w.admin_request(B, AdminRequest::Switchover { to: Some(host_ip(240, 0)) });
-        w.expect(10 * SEC, "an unknown node is ineligible", |w| {
-            w.admin_result(unknown) == Some(AdminResult::Ineligible)
-        });
+        w.expect_answer(10 * SEC, unknown, AdminResult::Ineligible);
         w.stop_sidecar(C);
         w.run_for(10 * MS);
         let stops = request_switchover(w, A, Some(C));
-        w.expect(10 * SEC, "a stopping node is ineligible", |w| {
-            w.admin_result(stops) == Some(AdminResult::Ineligible)
-        });
+        w.expect_answer(10 * SEC, stops, AdminResult::Ineligible);
         assert_eq!(w.leaderships_started(), before, "nothing moved");
         w.run_for(3 * SEC);
         w.start_node(C);
         w.expect(10 * SEC, "C is back", |w| w.agreed_leader() == Some(A) && w.copies_equal());
         w.run_for(2 * SEC);
         let pause = w.admin_request(C, AdminRequest::Pause { duration: None });
-        w.expect(10 * SEC, "paused", |w| w.admin_result(pause) == Some(AdminResult::Done));
+        w.expect_answer(10 * SEC, pause, AdminResult::Done);
         w.run_for(SEC);
         let paused = request_switchover(w, B, None);
-        w.expect(10 * SEC, "paused", |w| w.admin_result(paused) == Some(AdminResult::Conflict));
+        w.expect_answer(10 * SEC, paused, AdminResult::Conflict);
         let resume = w.admin_request(B, AdminRequest::Resume);
-        w.expect(10 * SEC, "resumed", |w| w.admin_result(resume) == Some(AdminResult::Done));
+        w.expect_answer(10 * SEC, resume, AdminResult::Done);
         w.run_for(SEC);
         let first = request_switchover(w, A, Some(B));
         let second = request_switchover(w, A, Some(C));
@@ -375,8 +350,7 @@ fn a_stale_order_makes_no_second_master() {
 /// the clients would wait forever.
 #[test]
 fn a_hold_ends_by_itself_when_the_leader_dies() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         request_switchover(w, A, None);
@@ -424,8 +398,7 @@ fn a_low_priority_node_leads_while_no_other_can() {
 /// may leave two masters or lose a write.
 #[test]
 fn no_fault_in_the_switchover_of_an_acting_leader_leaves_two_masters() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         w.crash_sidecar(A);
@@ -460,8 +433,7 @@ fn no_fault_in_the_switchover_of_an_acting_leader_leaves_two_masters() {
 /// and resyncs partially once that replica is promoted. Switchovers rely on both.
 #[test]
 fn a_circle_of_replicas_moves_nothing() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         (A..=C).for_each(|host| w.crash_sidecar(host));
         let (expected, offset) = (w.data(A), w.hosts[A].redis.offset);
         let syncs = w.invariants.full_syncs;
@@ -492,8 +464,7 @@ fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
         w.run_up_to(15 * MS);
         let duration = w.rng.between(0, max_delay);
         w.delay_frames(from, to, duration);
-        w.expect(3 * SEC, "the request is answered", |w| w.admin_result(token).is_some());
-        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+        w.expect_answer(3 * SEC, token, AdminResult::Done);
         w.expect(SEC, "another node leads", |w| {
             w.agreed_leader().is_some() && w.agreed_leader() != before
         });
@@ -524,8 +495,7 @@ fn every_node_reports_it_as_planned_when_frames_are_late() {
 /// A switchover cannot know of that copy. As after any split brain, the writes of one side remain.
 #[test]
 fn a_switchover_ignores_a_better_copy_that_the_leader_does_not_reach() {
-    run_scenario(4, default_config, |w| {
-        w.start_hive();
+    run_on_hive(4, default_config, |w| {
         w.partition_groups(&[A, B], &[C, D]);
         w.expect(5 * SEC, "the other side has a leader", |w| w.leads(C) || w.leads(D));
         let (leader, replica) = if w.leads(C) { (C, D) } else { (D, C) };
@@ -552,8 +522,7 @@ fn a_switchover_ignores_a_better_copy_that_the_leader_does_not_reach() {
 /// both lead the same epoch. They have the same master, so no write is lost.
 #[test]
 fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.dns.set_all_modes(DnsMode::Failing);
         w.dns.set_mode(A, DnsMode::Live);
         w.partition(A, B, Ports::Peer);
@@ -575,8 +544,7 @@ fn two_nodes_that_do_not_know_each_other_lead_with_the_same_master() {
 /// At the second switchover D is already a candidate, so its wait for C begins together with C's own.
 #[test]
 fn a_stale_copy_is_not_promoted_while_a_better_one_waits_to_follow() {
-    run_scenario(5, default_config, |w| {
-        w.start_hive();
+    run_on_hive(5, default_config, |w| {
         for (one, other) in [(D, A), (D, B), (D, E), (C, B), (C, E)] {
             w.partition(one, other, Ports::Both);
         }

@@ -4,10 +4,18 @@
 use hive_election::frame::MarkerAck;
 use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, ReplicationFault};
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, D, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two_sync_replicas};
+
+/// Starts a hive whose witness is C. Returns the leader and the other host with data.
+fn start_with_witness(w: &mut World) -> (usize, usize) {
+    w.hosts[C].witness = true;
+    w.start_sync_hive();
+    let leader = w.agreed_leader().expect("the nodes agree");
+    (leader, A + B - leader)
+}
 
 /// Waits until one of two hosts leads. Returns the leader and the other host.
 fn expect_leader_among(w: &mut World, one: usize, two: usize) -> (usize, usize) {
@@ -57,10 +65,7 @@ fn a_confirmation_ends_with_the_copy_that_gave_it() {
 #[test]
 fn a_discarded_copy_does_not_lead() {
     run_scenario(3, preferred_sync_mode, |w| {
-        w.hosts[C].witness = true;
-        w.start_sync_hive();
-        let leader = w.agreed_leader().expect("the nodes agree");
-        let other = A + B - leader;
+        let (leader, other) = start_with_witness(w);
         w.write_some(leader, 10);
         w.delay_frames(other, leader, 300 * MS);
         w.stop_sidecar(other);
@@ -83,10 +88,7 @@ fn a_discarded_copy_does_not_lead() {
 #[test]
 fn a_lost_copy_with_a_higher_offset_does_not_replace_writes_that_were_confirmed_alone() {
     run_scenario(3, preferred_sync_mode, |w| {
-        w.hosts[C].witness = true;
-        w.start_sync_hive();
-        let leader = w.agreed_leader().expect("the nodes agree");
-        let other = A + B - leader;
+        let (leader, other) = start_with_witness(w);
         w.write_some(leader, 10);
         w.run_for(SEC);
         w.isolate(leader, Ports::Both);
@@ -146,10 +148,7 @@ fn a_lost_copy_does_not_count_for_an_old_leader() {
 /// A replica restarts empty, so the leader continues alone. The leader hears late that the replica
 /// is in sync again, and then dies.
 pub fn lost_copy_comes_back(w: &mut World) {
-    w.hosts[C].witness = true;
-    w.start_sync_hive();
-    let leader = w.agreed_leader().expect("the nodes agree");
-    let other = A + B - leader;
+    let (leader, other) = start_with_witness(w);
     w.crash_redis(other);
     w.start_node(other);
     w.expect(10 * SEC, "the leader continues alone", |w| {
@@ -252,8 +251,7 @@ fn a_marker_of_an_older_epoch_confirms_nothing() {
 /// epoch still follows in the old one, but must confirm nothing there any more.
 #[test]
 fn a_member_that_has_promised_a_later_epoch_confirms_nothing() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, reader, requester] = leader_first(w, [A, B, C]);
         w.write_some(leader, 5);
         let leadership = w.running_sidecar(leader).observed.leadership.expect("it leads");
@@ -302,8 +300,7 @@ fn a_write_that_a_later_marker_overtook_waits_for_a_new_one() {
 /// socket although its Redis has meanwhile lost the data.
 #[test]
 fn the_masters_node_confirms_markers_of_a_redis_that_is_gone() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, ..] = leader_first(w, [A, B, C]);
         w.config.write_interval = 10 * MS;
         w.start_writers();
@@ -321,8 +318,7 @@ fn the_masters_node_confirms_markers_of_a_redis_that_is_gone() {
 /// and the new master must confirm writes again.
 #[test]
 fn a_switchover_while_replies_wait_loses_no_write() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         w.start_writers();
         for _ in 0..4 {
             w.run_up_to(SEC);
@@ -342,8 +338,7 @@ fn a_switchover_while_replies_wait_loses_no_write() {
 /// count the node that lacks them.
 #[test]
 fn two_nodes_with_one_name_confirm_nothing() {
-    run_scenario(3, two_sync_replicas, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, two_sync_replicas, |w| {
         let [leader, _, other] = leader_first(w, [A, B, C]);
         w.write_some(leader, 10);
         let twin = w.new_pod_named(other);
@@ -429,8 +424,7 @@ fn two_copies_may_be_lost_after_sync_replicas_is_raised_to_two() {
 /// are valid for `--sync-replicas`, or the hive could elect no leader, or a wrong one.
 #[test]
 fn restarted_sidecars_know_which_copies_count() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         w.start_writers();
         w.run_up_to(SEC);
         (A..=C).for_each(|host| w.crash_sidecar(host));
@@ -463,10 +457,7 @@ fn the_first_start_waits_for_all_data_members() {
 /// Stops one of two data nodes, so that the leader continues alone. Then the leader has to be
 /// elected again, because its own sidecar or the witness restarts.
 fn leads_alone_again(w: &mut World, restarts_itself: bool) {
-    w.hosts[C].witness = true;
-    w.start_sync_hive();
-    let leader = w.agreed_leader().expect("the nodes agree");
-    let other = A + B - leader;
+    let (leader, other) = start_with_witness(w);
     w.stop_sidecar(other);
     w.expect(10 * SEC, "the stopped sidecar exits", |w| w.hosts[other].sidecar.is_none());
     w.expect(5 * SEC, "the leader continues alone", |w| {
@@ -535,8 +526,7 @@ fn a_returning_node_is_not_electable_before_the_leader_hears_it() {
 /// whole `--peer-timeout` after it before it votes.
 #[test]
 fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, voter, _] = leader_first(w, [A, B, C]);
         w.freeze_sidecar(leader, 3_600 * SEC);
         w.run_for(450 * MS);
@@ -590,8 +580,7 @@ fn a_replica_that_is_promoted_by_hand_ranks_where_it_left() {
 /// not pass for a surviving master, nor win by its offset.
 #[test]
 fn a_replica_that_is_promoted_by_hand_does_not_succeed_a_dead_master() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, promoted, other] = leader_first(w, [A, B, C]);
         w.crash_sidecar(promoted);
         w.promote_by_hand(promoted, 300_000);
@@ -606,8 +595,7 @@ fn a_replica_that_is_promoted_by_hand_does_not_succeed_a_dead_master() {
 /// No write is confirmed while the master's sidecar hangs, and the status must not say otherwise.
 #[test]
 fn no_copy_confirms_under_an_acting_leader() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, one, two] = leader_first(w, [A, B, C]);
         w.freeze_sidecar(leader, 60 * SEC);
         let (acting, _) = expect_leader_among(w, one, two);
@@ -698,8 +686,7 @@ fn report_fault_until_detached(w: &mut World, host: usize, fault: ReplicationFau
 /// repair.
 #[test]
 fn replicas_with_a_fault_are_detached_and_lose_no_write() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, one, two] = leader_first(w, [A, B, C]);
         w.start_writer(leader);
         w.run_up_to(SEC);
@@ -724,8 +711,7 @@ fn replicas_with_a_fault_are_detached_and_lose_no_write() {
 /// third node could not pass over the longer copy of the second.
 #[test]
 fn the_redis_ports_of_two_masters_in_a_row_are_blocked() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [first, one, two] = leader_first(w, [A, B, C]);
         w.start_writer(first);
         w.run_for(3 * SEC);
@@ -750,8 +736,7 @@ fn closings(w: &World) -> [Option<u32>; 3] {
 
 #[test]
 fn sessions_outlast_a_lease_that_ends_while_the_master_stays() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, ..] = leader_first(w, [A, B, C]);
         w.start_writers();
         w.run_up_to(SEC);
@@ -768,8 +753,7 @@ fn sessions_outlast_a_lease_that_ends_while_the_master_stays() {
 /// The master has been a replica meanwhile, so it may lack a write whose reply still waits.
 #[test]
 fn sessions_end_with_the_lease_if_the_master_has_changed_and_returned() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, other, cut_off] = leader_first(w, [A, B, C]);
         let before = closings(w)[cut_off];
         w.isolate(cut_off, Ports::Both);
@@ -788,8 +772,7 @@ fn sessions_end_with_the_lease_if_the_master_has_changed_and_returned() {
 
 #[test]
 fn a_leader_that_is_cut_off_closes_its_sessions() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, ..] = leader_first(w, [A, B, C]);
         let before = closings(w)[leader];
         w.isolate(leader, Ports::Both);
@@ -799,8 +782,7 @@ fn a_leader_that_is_cut_off_closes_its_sessions() {
 
 #[test]
 fn writes_wait_only_for_the_lease_when_the_masters_sidecar_is_killed() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, other, _] = leader_first(w, [A, B, C]);
         w.start_writers();
         w.run_up_to(SEC);
@@ -816,8 +798,7 @@ fn writes_wait_only_for_the_lease_when_the_masters_sidecar_is_killed() {
 /// confirmed write.
 #[test]
 fn a_failed_promotion_is_repeated_soon_if_the_hive_needs_that_copy() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, best, behind] = leader_first(w, [A, B, C]);
         w.block_redis_port(behind, leader, PathState::Dropped);
         w.write_some(leader, 10);
@@ -840,8 +821,7 @@ fn a_restarted_member_of_five_only_counts_when_its_earlier_votes_have_expired() 
         two_sync_replicas(config);
         (config.quorum, config.members) = (3, 5);
     };
-    run_scenario(5, five_members, |w| {
-        w.start_sync_hive();
+    run_on_hive(5, five_members, |w| {
         w.start_writers();
         let member = (w.agreed_leader().expect("the nodes agree") + 1) % 5;
         let epoch = w.highest_epoch();
@@ -858,8 +838,7 @@ fn a_restarted_member_of_five_only_counts_when_its_earlier_votes_have_expired() 
 /// one. If they took its K of 0, every election would wait for the member that is dead.
 #[test]
 fn followers_do_not_adopt_the_k_of_a_restarted_leader() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         let [leader, one, other] = leader_first(w, [A, B, C]);
         [one, other].into_iter().for_each(|host| w.freeze_sidecar(host, 400 * MS));
         w.crash_node(leader);
@@ -873,8 +852,7 @@ fn followers_do_not_adopt_the_k_of_a_restarted_leader() {
 /// own writes must not make it outrank the copies with confirmed writes (INV-58).
 #[test]
 fn a_replica_that_is_promoted_by_hand_right_after_its_full_sync_ranks_where_it_left() {
-    run_scenario(3, one_sync_replica, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, one_sync_replica, |w| {
         w.start_writers();
         let [_, replica, _] = leader_first(w, [A, B, C]);
         w.config.load_time = (400 * MS, 400 * MS);

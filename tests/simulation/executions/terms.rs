@@ -3,7 +3,7 @@
 
 use hive_election::{AdminRequest, AdminResult};
 use hive_simulation::network::Ports;
-use hive_simulation::scenario::{A, B, C, D, E, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 /// A full sync takes a second, so that the leader can die while the old master still has the writes
@@ -32,7 +32,7 @@ fn hand_over(w: &mut World, hosts: &[usize; 2]) -> usize {
     w.expect_in_sync(to);
     let ip = w.hosts[to].ip;
     let token = w.admin_request(from, AdminRequest::Switchover { to: Some(ip) });
-    w.expect(5 * SEC, "the master moves", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect_answer(5 * SEC, token, AdminResult::Done);
     w.expect(5 * SEC, "the old master follows", |w| w.is_caught_up(from, to));
     to
 }
@@ -123,8 +123,7 @@ fn isolated_replica_leads(w: &mut World) {
 /// beat the writes that the two other nodes hold.
 #[test]
 fn a_replica_that_led_alone_does_not_win_by_its_bytes_or_its_epoch() {
-    run_scenario(3, slow_transfers, |w| {
-        w.start_hive();
+    run_on_hive(3, slow_transfers, |w| {
         isolated_replica_leads(w);
     });
 }
@@ -147,8 +146,7 @@ fn a_replica_that_is_cut_off_right_after_its_first_sync_does_not_win() {
 /// must win over the longer copy.
 #[test]
 fn the_data_that_more_nodes_hold_wins_over_a_longer_copy() {
-    run_scenario(5, slow_transfers, |w| {
-        w.start_hive();
+    run_on_hive(5, slow_transfers, |w| {
         for a in [D, E] {
             [A, B, C].into_iter().for_each(|b| w.partition(a, b, Ports::Both));
         }
@@ -287,8 +285,7 @@ fn a_node_reads_the_term_of_a_leader_that_it_only_hears_through_a_peer() {
 /// term, every copy that contains this old position would rank like the newest one.
 #[test]
 fn a_sidecar_that_wakes_gives_no_new_term_to_an_old_offset() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         let copy = |w: &World, host| w.running_sidecar(host).election.local_copy().0;
         let before = copy(w, A).expect("a copy").term;
         w.freeze_sidecar(A, 100 * SEC);

@@ -4,7 +4,7 @@
 
 use hive_simulation::hosts::{ForeignRedis, host_ip};
 use hive_simulation::network::{PathState, Ports};
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use super::volumes::{durable_volumes, start, switch_over};
@@ -46,8 +46,7 @@ fn a_sidecar_that_wakes_does_not_help_a_stale_copy_to_win() {
 /// The order to detach for the election times out while the sidecar is frozen too.
 #[test]
 fn a_redis_that_wakes_is_detached_at_once_although_that_order_has_timed_out() {
-    run_scenario(3, without_fence, |w| {
-        w.start_hive();
+    run_on_hive(3, without_fence, |w| {
         w.freeze_redis(B, 100 * SEC);
         w.crash_node(A);
         w.expect(5 * SEC, "C leads", |w| w.leads(C));
@@ -131,8 +130,7 @@ fn a_load_of_old_data_does_not_get_the_term_of_a_restore() {
 /// B has the last writes and hangs. A returns empty and copies the stale C, and B's Redis wakes first.
 #[test]
 fn a_redis_that_wakes_does_not_copy_its_former_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.block_redis_port(C, A, PathState::Refused);
         w.write_some(A, 20);
         let data = w.data(A);
@@ -149,8 +147,7 @@ fn a_redis_that_wakes_does_not_copy_its_former_master() {
 
 #[test]
 fn a_replica_does_not_copy_a_master_that_has_started_empty() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         let data = w.data(B);
         w.crash_sidecar(B);
         w.partition(A, B, Ports::Both);
@@ -167,8 +164,7 @@ fn a_replica_does_not_copy_a_master_that_has_started_empty() {
 /// `ACL LOAD` on the master removes its stream user, also while its sidecar is dead.
 #[test]
 fn replicas_continue_when_the_stream_user_is_removed() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.start_writers();
         let syncs = w.invariants.full_syncs;
         w.delete_stream_user(A);

@@ -5,7 +5,7 @@ use hive_election::{Input, RedisOrder, StoredCopy, StoredMetadata, Term};
 use hive_simulation::history::Dataset;
 use hive_simulation::network::Ports;
 use hive_simulation::redis::ReplicaLink;
-use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::quorum_of_two;
@@ -92,8 +92,7 @@ fn nobody_waits_for_a_hung_copy_that_restarts_empty() {
 /// detached and compared instead of being discarded.
 #[test]
 fn the_copy_of_a_hung_master_is_compared_before_it_is_discarded() {
-    run_scenario(2, default_config, |w| {
-        w.start_hive();
+    run_on_hive(2, default_config, |w| {
         w.partition(A, B, Ports::Redis);
         w.write_some(A, 20);
         let expected = w.data(A);
@@ -168,8 +167,7 @@ fn an_old_copy_does_not_win_over_a_loading_copy_whose_sidecar_restarts() {
 /// give the best copy, so it must not delay the election.
 #[test]
 fn no_election_waits_for_a_file_from_the_own_disk() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "C is caught up", |w| w.is_caught_up(C, A));
         let expected = w.data(C);
@@ -185,8 +183,7 @@ fn no_election_waits_for_a_file_from_the_own_disk() {
 /// that load.
 #[test]
 fn no_election_waits_for_a_file_that_the_old_master_loads() {
-    run_scenario(3, quorum_of_two, |w| {
-        w.start_hive_at_once();
+    run_on_hive(3, quorum_of_two, |w| {
         w.write_some(A, 30);
         w.expect(SEC, "all copies are equal", World::copies_equal);
         let expected = w.data(B);
@@ -200,8 +197,7 @@ fn no_election_waits_for_a_file_that_the_old_master_loads() {
 /// the replica seems to be ahead. The leader must not step down for a copy of its own stream.
 #[test]
 fn a_detached_replica_is_not_ahead_of_its_master() {
-    run_scenario(3, default_config, |w| {
-        w.start_hive();
+    run_on_hive(3, default_config, |w| {
         w.run_up_to(SEC);
         let stale_input = Input::LocalRedis(w.probe(A, w.redis_addr(A)));
         w.schedule_input(80 * MS, A, w.running_sidecar(A).generation, stale_input);

@@ -4,7 +4,7 @@ use hive_election::{AdminResult, Epoch, Input, Outcome, Term, VolumeInput, Write
 use hive_simulation::history::Dataset;
 use hive_simulation::network::{PathState, Ports};
 use hive_simulation::outages::VOLUME_WAIT;
-use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
+use hive_simulation::scenario::{A, B, C, D, E, run_on_hive, run_scenario};
 use hive_simulation::volumes::Fsync;
 use hive_simulation::world::{MS, SEC, SimConfig, World};
 
@@ -581,8 +581,7 @@ fn a_quorum_of_volumes_opens_neither_a_standby_site_nor_a_site_that_was_taken_ov
 /// Each disk needs longer to record the successor's epoch than a switchover may take.
 #[test]
 fn a_master_hands_over_when_it_stops_although_the_other_disks_are_slow() {
-    run_scenario(3, durable_volumes, |w| {
-        w.start_sync_hive();
+    run_on_hive(3, durable_volumes, |w| {
         let [leader, one, other] = super::leader_first(w, [A, B, C]);
         [one, other].into_iter().for_each(|host| w.hosts[host].volume.delay = 2_500 * MS);
         w.start_writers();

@@ -1,7 +1,7 @@
 //! Helpers for scripted tests: run a script with several seeds, start a hive, wait and assert.
 
 use hive_election::frame::TransferLeadership;
-use hive_election::{Frame, Input, Master, Message};
+use hive_election::{AdminResult, Frame, Input, Master, Message};
 
 use crate::history::Dataset;
 use crate::hosts::Host;
@@ -24,6 +24,23 @@ const SEEDS_PER_SCENARIO: u64 = 12;
 /// Runs `body` in a new world of `hosts` hosts, once for each seed, or only for `HIVE_SIM_SEED`.
 /// Panics with the log of the first seed that fails.
 pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut World)) {
+    run_with_each_seed(hosts, configure, &body);
+}
+
+/// Like [`run_scenario`], but first starts all hosts in the way that the settings need. A leads,
+/// except with `--sync-replicas`, where any node may.
+pub fn run_on_hive(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut World)) {
+    run_with_each_seed(hosts, configure, &|w| {
+        match (w.config.quorum, w.config.sync_replicas) {
+            (1, 0) => w.start_hive(),
+            (_, 0) => w.start_hive_at_once(),
+            _ => w.start_sync_hive(),
+        }
+        body(w);
+    });
+}
+
+fn run_with_each_seed(hosts: usize, configure: fn(&mut SimConfig), body: &dyn Fn(&mut World)) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let all = 0..number("HIVE_SIM_TIMINGS").unwrap_or(SEEDS_PER_SCENARIO);
     for seed in number("HIVE_SIM_SEED").map_or(all, |seed| seed..seed + 1) {
@@ -39,7 +56,11 @@ pub fn run_scenario(hosts: usize, configure: fn(&mut SimConfig), body: fn(&mut W
 
 /// Runs `body` in one new world. If it panics or violates an invariant, returns an error with the
 /// log of the run, if it keeps one, followed by the reason.
-pub fn try_scenario(config: SimConfig, hosts: usize, body: fn(&mut World)) -> Result<(), String> {
+pub fn try_scenario(
+    config: SimConfig,
+    hosts: usize,
+    body: impl Fn(&mut World),
+) -> Result<(), String> {
     let mut world = World::new(config, hosts);
     let result = catch_panic(|| body(&mut world));
     let violation = world.invariants.violations.first().cloned();
@@ -181,6 +202,13 @@ impl World {
                 .and_then(|sidecar| sidecar.election.local_copy().0)
                 .is_some_and(|copy| copy.in_sync)
         });
+    }
+
+    /// Waits for the answer to an admin request, which must be `expected`.
+    pub fn expect_answer(&mut self, timeout: Micros, token: u64, expected: AdminResult) {
+        self.expect(timeout, "the request is answered", |w| w.admin_result(token).is_some());
+        let request = &self.invariants.admin_requests[token as usize - 1];
+        assert_eq!(request.result, Some(expected), "{}", request.text);
     }
 
     /// Waits until all copies are equal and contain `data`.
