@@ -34,8 +34,7 @@ fn reason(status: &ClusterStatus, shard: usize) -> &str {
 
 #[test]
 fn a_switchover_needs_the_secret_loses_nothing_and_shows_in_the_status() {
-    let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[]).map(Cluster::formed) else { return };
     let status = cluster.wait_until_complete();
     assert!(
         (0..3).all(|shard| reason(&status, shard) == ClaimReason::NewCluster.cause()),
@@ -102,8 +101,7 @@ fn a_master_that_a_person_has_chosen_is_not_moved_to_spread_the_masters() {
     for node in &mut cluster.nodes {
         node.machine = ((node.shard + u16::from(!node.name.ends_with("-0"))) % 3).to_string();
     }
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let (code, output) =
         run_remotely(&cluster, 0, &["switchover", &secret_flag(&cluster), "--shard=0"]);
     assert_eq!(code, 0, "{output}");
@@ -176,20 +174,17 @@ fn check_and_backup_work_and_the_other_commands_refuse_in_one_sentence() {
     let all = cluster.all();
     cluster.kill(&all);
     all.iter().for_each(|node| cluster.wipe_volume(*node));
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&keys);
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn fewer_shards_over_old_volumes_are_the_first_problem() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::new) else { return };
     cluster.add_shard(3);
     cluster.set_shards(4).unwrap();
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.kill(&cluster.all());
     cluster.nodes.retain(|node| node.shard < 3);
     cluster.set_shards(3).unwrap();

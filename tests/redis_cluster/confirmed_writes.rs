@@ -31,8 +31,7 @@ fn master_loses_power_after_full_sync(cause: Cause, can_rescue: bool) {
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
     let mut cluster = Cluster::new(with_node_timeout(options, 2000));
     let Some(disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let mut keys = cluster.write_keys("old", 300);
     cluster.write_expiring_keys(30);
     cluster.wait_until_recorded();
@@ -96,8 +95,7 @@ fn masters_lose_power_and_a_key_expires(meanwhile: impl Fn(&mut Cluster, usize))
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
     let mut cluster = Cluster::new(with_node_timeout(options, 2000));
     let Some(disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let ((master, replicas), second) = (cluster.roles(0), cluster.roles(1).0);
     cluster.query::<()>(master, &["SET", &key_of(0, 3, "session"), "1", "EX", "10"]).unwrap();
     cluster.wait_until_recorded();
@@ -117,8 +115,7 @@ fn masters_lose_power_and_a_key_expires(meanwhile: impl Fn(&mut Cluster, usize))
     cluster.start_part(master, NodePart::Redis);
     wait_for_info(&cluster, master, "expired_keys", "1");
     meanwhile(&mut cluster, master);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
 
     cluster.assert_has(&confirmed);
     assert_no_loss_is_counted(&cluster);

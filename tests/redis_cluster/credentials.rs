@@ -153,8 +153,7 @@ fn with_passwords_users_and_tls_a_cluster_resizes_under_load() {
     replace(&dir, "users", &format!("{SHOP}user old on >x +ping\n"));
     let login = |name, password| login(name, password, &authority.pem, None);
     cluster.login = login("shop", "sesame");
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     wait_for_login(&cluster, &login("default", "the-old-one"), true);
     wait_for_login(&cluster, &login("default", "wrong"), false);
     wait_for_login(&cluster, &login("old", "x"), true);
@@ -194,8 +193,7 @@ fn the_ca_the_password_and_the_secret_change_under_load() {
     write_words(&[old_word]);
     replace(&dir, "users", SHOP);
     cluster.login = login("shop", "sesame", &both, None);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let writer = cluster.start_writer("key");
 
     write_certificates(&dir, &both, &old);

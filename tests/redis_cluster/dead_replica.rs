@@ -48,8 +48,7 @@ fn a_master_that_has_long_served_without_its_replica_reopens_after_each_restart(
         });
         cluster.assert_has(&keys);
     }
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     assert_eq!(cluster.roles(0).0, master);
     cluster.assert_has(&keys);
 }
@@ -62,7 +61,6 @@ fn a_master_that_restarts_right_after_the_death_of_its_replica_waits_for_it() {
     keys.extend(cluster.write_keys("new", 100));
     restart_pod(&mut cluster, master);
     wait::holds_for("the master stays closed", LONG_ABSENCE, || !takes_writes(&cluster, master));
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&keys);
 }

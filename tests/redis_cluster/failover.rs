@@ -82,8 +82,7 @@ fn only_one_of_two_replicas_asks_for_votes() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_replica_that_was_cut_off_waits_for_the_newer_disk_of_its_master() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let mut keys = cluster.write_keys("old", 100);
     cluster.wait_until_replicated();
     let (master, replicas) = cluster.roles(0);
@@ -130,8 +129,7 @@ fn return_at_exchanged_addresses(
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn all_pods_return_at_each_others_addresses_with_their_volumes() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let mut keys = cluster.write_keys("old", 30);
     cluster.write_expiring_keys(30);
     cluster.wait_until_replicated();
@@ -153,8 +151,7 @@ fn all_pods_return_at_each_others_addresses_with_their_volumes() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_shard_switches_over_after_another_master_has_answered_at_its_address() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let ((master, replicas), (stranger, its_replicas)) = (cluster.roles(0), cluster.roles(1));
     cluster.query::<()>(stranger, &["CLUSTER", "BUMPEPOCH"]).unwrap();
     cluster.kill(&[replicas.clone(), its_replicas, vec![master, stranger]].concat());
@@ -177,8 +174,7 @@ fn a_shard_switches_over_after_another_master_has_answered_at_its_address() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_that_returns_with_an_old_disk_becomes_a_replica() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let mut keys = cluster.write_keys("old", 100);
     let master = cluster.roles(0).0;
     let (data, snapshot) = (cluster.nodes[master].dir.join("data"), cluster.dir().join("snapshot"));
@@ -209,8 +205,7 @@ fn pods_of_one_and_then_of_most_masters_die_and_are_replaced() {
             cluster.assert_has(&keys);
         }
         masters.iter().for_each(|master| cluster.move_to_new_address(*master));
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster.assert_has(&keys);
     }
     wait::within("the dead nodes are forgotten", LIMIT, || {
@@ -229,8 +224,7 @@ fn a_shard_that_loses_all_copies_starts_empty_and_reports_it() {
     let on_shard: usize = cluster.query(master, &["DBSIZE"]).unwrap();
     members.push(master);
     cluster.kill(&members);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     assert_eq!(cluster.missing(&keys).len(), on_shard);
     let master = cluster.roles(0).0;
     assert!(cluster.log(master, "hive.log").contains("cluster_data_lost"));
@@ -286,8 +280,7 @@ fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
     let mut blog = Cluster::new(with_node_timeout(options, 2000));
     blog.options.env.push("HIVE_NAME=blog".to_owned());
     std::fs::copy(shop.dir().join("secret"), blog.dir().join("secret")).unwrap();
-    blog.start_all();
-    blog.wait_until_complete();
+    blog.start_until_complete();
     let (shop_keys, blog_keys) = (shop.write_keys("shop", 100), blog.write_keys("blog", 100));
     shop.wait_until_replicated();
     blog.wait_until_replicated();
@@ -318,8 +311,7 @@ fn two_clusters_stay_apart_when_their_pods_swap_addresses() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_dead_sidecar_changes_nothing_for_clients() {
-    let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[]).map(Cluster::formed) else { return };
     let (master, writer) = (cluster.roles(0).0, cluster.start_writer("key"));
     let ip = cluster.nodes[master].ip;
     cluster.nodes[master].kill(NodePart::Sidecar);
@@ -333,8 +325,7 @@ fn a_dead_sidecar_changes_nothing_for_clients() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_that_has_restarted_without_its_sidecar_takes_no_writes_in_the_status() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let master = cluster.roles(0).0;
     cluster.kill(&[master]);
     cluster.start_part(master, NodePart::Redis);

@@ -72,8 +72,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[test]
 fn a_volume_of_something_else_is_refused_and_unchanged() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::new) else { return };
     cluster.start(0);
     wait::until("Redis runs", || {
         cluster.run(0, &["cluster", "check"]).1.starts_with("ok    redis")

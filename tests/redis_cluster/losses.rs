@@ -115,8 +115,7 @@ fn the_election_of_a_replica_that_was_suspended_without_its_sidecar_is_reported(
     wait_until_failed(&mut cluster, master);
     cluster.nodes[replica].thaw(NodePart::Redis);
     wait_for_info(&cluster, replica, "role", "master");
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
 
     assert!(!cluster.missing(&keys).is_empty());
     assert_eq!(cluster.metric(master, "data_losses_total"), Some(1));
@@ -127,24 +126,21 @@ fn the_election_of_a_replica_that_was_suspended_without_its_sidecar_is_reported(
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_shard_that_was_emptied_stays_empty() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     let ((master, replicas), queue) = (cluster.roles(0), key_of(0, 3, "queue"));
     cluster.query::<()>(master, &["RPUSH", &queue, "job"]).unwrap();
     cluster.wait_until_replicated();
     cluster.kill(&replicas);
     cluster.query::<()>(master, &["LPOP", &queue]).unwrap();
     cluster.kill(&[master]);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     assert_eq!(cluster.missing(&[queue]).len(), 1);
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_data() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     for fault in ["snapshot", "missing", "truncated", "truncated and rewritten"] {
         let ((master, replicas), snapshot) = (cluster.roles(0), temp_dir());
         cluster.wait_until_recorded();
@@ -171,8 +167,7 @@ fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_dat
             rewrite_aof(&cluster, master);
             cluster.nodes[master].kill(NodePart::Redis);
         }
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster.assert_has(&keys);
     }
 }
@@ -181,8 +176,7 @@ fn a_replica_outranks_an_old_snapshot_of_its_master_and_an_aof_that_has_lost_dat
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_master_starts_although_a_power_cut_has_torn_its_nodes_conf() {
-    let Some(options) = options(&[VOLUMES]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES]).map(Cluster::formed) else { return };
     for torn in [&[][..], &[0; 900]] {
         let (master, replicas) = cluster.roles(0);
         cluster.kill(&replicas);
@@ -195,8 +189,7 @@ fn a_master_starts_although_a_power_cut_has_torn_its_nodes_conf() {
         cluster.kill(&[master]);
         std::fs::remove_file(&file).unwrap();
         std::fs::write(&file, torn).unwrap();
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster.assert_has(&keys);
     }
 }
@@ -227,15 +220,13 @@ pub fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
 #[ignore = "a part of `tests/run all`"]
 fn a_cluster_that_begins_anew_shows_the_time_of_its_formation() {
     for env in [&[][..], &[VOLUMES]] {
-        let Some(options) = options(env) else { return };
-        let mut cluster = Cluster::formed(options);
+        let Some(mut cluster) = options(env).map(Cluster::formed) else { return };
         let formed_at = |it: &Cluster| {
             it.all().into_iter().filter_map(|node| it.metric(node, "formed_timestamp")).max()
         };
         let (first, all) = (formed_at(&cluster).expect("a time"), cluster.all());
         cluster.kill(&all);
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         assert_eq!(
             formed_at(&cluster).map(|second| second > first),
             env.is_empty().then_some(true)
@@ -255,8 +246,7 @@ pub fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
     let mut cluster = Cluster::new(options);
     let auth = Auth::User { name: "shop".into(), password: "sesame".into() };
     cluster.login = ClientConfig { auth, ..ClientConfig::default() };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let (master, keys) = (cluster.roles(0).0, [key_of(0, 3, "key")]);
     let mut client = cluster.login.connect(cluster.addr(master)).unwrap();
     for command in [&["MULTI"][..], &["INCR", &keys[0]], &["INCR", &keys[0]], &["EXEC"]] {
@@ -274,8 +264,7 @@ pub fn transactions_survive_an_outage_whatever_the_user_default_may_do() {
         cluster.kill(&all);
         cluster.options.redis_conf = valid;
     }
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&keys);
     wait::within("the lent rights are taken back", LIMIT, || {
         let users: Vec<String> = cluster.query(master, &["ACL", "LIST"]).unwrap();

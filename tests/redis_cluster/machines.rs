@@ -27,8 +27,7 @@ fn four_shards_on(machines: [&str; 8]) -> Option<Cluster> {
     cluster.add_shard(3);
     cluster.set_shards(4).expect("a file");
     cluster.nodes.iter_mut().zip(machines).for_each(|(node, name)| node.machine = name.into());
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.write_expiring_keys(120);
     Some(cluster)
 }
@@ -178,6 +177,5 @@ fn status_names_a_machine_whose_death_stops_the_cluster_before_and_in_the_outage
     wait::holds_for("no replica takes over", NODE_TIMEOUT * 3, || {
         cluster.status().is_some_and(|it: ClusterStatus| it.writable_slots < SLOT_COUNT)
     });
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
 }

@@ -98,8 +98,7 @@ fn assert_switches_on_and_off(options: LocalClusterOptions) {
         cluster.add_shard(3);
         set_names(&mut cluster);
         cluster.set_shards(4).unwrap();
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
     }
     named_log.assert_all(is_name);
 
@@ -142,8 +141,7 @@ fn valkey_fails_over_and_resizes_with_one_name_and_a_port_for_each_node() {
             vec!["HIVE_ANNOUNCE_HOSTNAME=shop.test".into(), format!("REDIS_ANNOUNCE_PORT={port}")];
     }
     let log = RedirectLog::start(&cluster);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let master = cluster.roles(1).0;
     cluster.replace(&[master]);
     cluster.set_shards(4).unwrap();
@@ -153,12 +151,10 @@ fn valkey_fails_over_and_resizes_with_one_name_and_a_port_for_each_node() {
 
 #[test]
 fn a_node_without_a_name_ends_the_names_and_a_new_replica_waits_for_dns() {
-    let Some(options) = options(&[NO_TTL]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options(&[NO_TTL]).map(Cluster::new) else { return };
     set_names(&mut cluster);
     let log = RedirectLog::start(&cluster);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     wait_for_redirects(&cluster, is_name);
 
     let (master, replicas) = cluster.roles(0);

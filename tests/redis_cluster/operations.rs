@@ -104,8 +104,10 @@ fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_signal_to_all_pods_loses_nothing() {
-    let Some(options) = options(&[VOLUMES, "HIVE_LAST_COPY_TIMEOUT=3s"]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[VOLUMES, "HIVE_LAST_COPY_TIMEOUT=3s"]).map(Cluster::formed)
+    else {
+        return;
+    };
     let writer = cluster.start_writer("key");
     cluster
         .nodes
@@ -117,16 +119,16 @@ fn a_signal_to_all_pods_loses_nothing() {
         cluster.stop(node);
     }
     let written = writer.stop();
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&written.acked);
 }
 
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_stopping_master_stays_for_a_client_that_it_still_redirects_but_not_for_ever() {
-    let Some(options) = options(&["HIVE_LAST_COPY_TIMEOUT=1h"]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&["HIVE_LAST_COPY_TIMEOUT=1h"]).map(Cluster::formed) else {
+        return;
+    };
     let ((master, _), key) = (cluster.roles(0), key_of(0, 3, "key"));
     let stopped_at = Instant::now();
     cluster.nodes[master].processes(NodePart::Sidecar).for_each(|it| it.terminate());
@@ -141,14 +143,12 @@ fn a_stopping_master_stays_for_a_client_that_it_still_redirects_but_not_for_ever
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn masters_spread_over_the_machines() {
-    let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options(&[]).map(Cluster::new) else { return };
     for node in &mut cluster.nodes {
         node.machine =
             if node.name.ends_with("-0") { "first".to_owned() } else { node.name.clone() };
     }
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let writer = cluster.start_writer("key");
     cluster.wait_for("one master is left on the first machine", |status| {
         let masters = status.shards.iter().filter_map(|shard| shard.master());
@@ -203,8 +203,7 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     let all = cluster.all();
     cluster.kill(&all);
     all.iter().for_each(|node| cluster.wipe_volume(*node));
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&keys);
 
     keys.extend(cluster.write_keys("new", 100));

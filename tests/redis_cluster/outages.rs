@@ -69,8 +69,7 @@ fn total_outages_lose_no_acknowledged_write() {
     let Some(options) = options_with_default_limits(&[VOLUMES]) else { return };
     let mut cluster = Cluster::new(with_node_timeout(options, 3000));
     let Some(disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let seed = variable("HIVE_SHARDING_SEED", 0);
     let audit = Audit::start(&cluster, 3);
     let mut run =

@@ -79,8 +79,7 @@ fn random_faults_lose_no_replicated_write() {
             PodMoves | AllPodsMove => cluster.take_other_addresses(&victims, &mut rng),
             _ => {}
         }
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         wait_for_writes(&writer);
         let may_lose = matches!(fault, RedisRestarts | PodMoves | PodLosesVolume | PodFreezes);
         let written = writer.stop();

@@ -46,8 +46,7 @@ fn random_faults_and_power_cuts_of_one_pod_lose_no_confirmed_write() {
     let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
     let mut cluster = Cluster::new(with_node_timeout(options, 2000));
     let Some(mut disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let seed = variable("HIVE_SHARDING_SEED", 0);
     let end = Instant::now() + Duration::from_secs(variable("HIVE_SHARDING_SECONDS", 25));
     let (mut rng, mut confirmed) = (Rng::new(seed), Vec::new());
@@ -109,8 +108,7 @@ fn random_faults_and_power_cuts_of_one_pod_lose_no_confirmed_write() {
             }
             _ => {}
         }
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         writers.0.iter().for_each(wait_for_writes);
         let keys = [writers.stop().acked, vec![last]].concat();
         cluster.assert_has(&keys);

@@ -146,8 +146,7 @@ impl Proxied {
         for node in cluster.nodes.iter_mut().filter(|_| has_names) {
             node.env.push(format!("HIVE_ANNOUNCE_HOSTNAME={}.peers.test", node.name));
         }
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         let (master, key) = (cluster.roles(0).0, key_of(1, 3, "key"));
         wait::within("redirects have the wanted form", LIMIT, || {
             let error = cluster.query::<Value>(master, &["GET", &key]).unwrap_err().to_string();

@@ -18,8 +18,7 @@ use crate::audit::Audit;
 #[test]
 #[ignore = "a part of `tests/run all`"]
 pub fn a_master_that_refuses_writes_has_no_writable_slots() {
-    let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::formed(options);
+    let Some(mut cluster) = options(&[]).map(Cluster::formed) else { return };
     let (master, key, audit) = (cluster.roles(0).0, key_of(0, 3, "key"), Audit::start(&cluster, 3));
     for (setting, value, error, code) in [
         ("maxmemory", "1", "OOM", Code::MemoryFull),
@@ -48,11 +47,9 @@ fn a_master_with_a_full_disk_hands_over() {
         return;
     }
     for appendfsync in ["REDIS_APPENDFSYNC=everysec", VOLUMES] {
-        let Some(options) = options(&[appendfsync]) else { return };
-        let mut cluster = Cluster::new(options);
+        let Some(mut cluster) = options(&[appendfsync]).map(Cluster::new) else { return };
         let Some(disks) = cluster.mount_disks() else { return };
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         let (keys, master) = (cluster.write_keys("old", 50), cluster.roles(0).0);
         let audit = Audit::start(&cluster, 3);
         cluster.wait_until_replicated();
@@ -92,8 +89,7 @@ pub fn a_replica_with_another_password_names_that_cause() {
     options.env.extend(variables("old"));
     let mut cluster = Cluster::new(options);
     cluster.login = ClientConfig { auth: Auth::Password("old".into()), ..ClientConfig::default() };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let replica = cluster.roles(0).1[0];
     cluster.kill(&[replica]);
     cluster.options.env.extend(variables("new"));
@@ -105,8 +101,7 @@ pub fn a_replica_with_another_password_names_that_cause() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_ready_node_knows_an_owner_of_every_slot() {
-    let Some(options) = options(&[]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options(&[]).map(Cluster::new) else { return };
     let assert_ready_nodes_know_all = |cluster: &Cluster, mut nodes: Vec<usize>| {
         wait::within("the nodes are ready", LIMIT, || {
             nodes.retain(|node| {

@@ -195,8 +195,7 @@ fn functions_reach_a_new_shard_and_one_that_has_lost_its_data() {
     let (master, mut members) = cluster.roles(1);
     members.push(master);
     cluster.kill(&members);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     for shard in [1, 3] {
         let key = key_of(shard, 4, "key");
         cluster.client().send(&key, &["FCALL", "one", "1", &key]).unwrap();
@@ -225,8 +224,7 @@ fn the_hook_refuses_to_remove_a_shard_that_may_get_slots_or_to_stop_an_only_copy
     let check = ["cluster", "check-drained", "3", "--before-rollout"];
     let members: Vec<usize> = (0..size / 3).collect();
     for (only, is_refused) in [(0, false), (members.len() - 1, true)] {
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         members.iter().filter(|node| **node != only).for_each(|node| cluster.stop(*node));
         let counts = ["0", "1", &members.len().to_string()];
         cluster.wait_for("shard 0 has one copy", |status| {

@@ -58,8 +58,7 @@ fn power_cuts_in_a_resize_lose_no_old_key() {
     }
     let Some(mut cluster) = resizable_cluster() else { return };
     let Some(mut disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let keys = cluster.write_keys("old", OLD_KEYS);
     cluster.wait_until_recorded();
     cluster.add_shard(3);
@@ -103,8 +102,7 @@ fn power_cuts_in_a_resize_lose_no_old_key() {
 #[ignore = "a part of `tests/run all`"]
 fn after_a_resize_each_redis_has_its_own_appendfsync_although_sidecars_have_restarted() {
     let Some(mut cluster) = resizable_cluster() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let first_target = cluster.nodes.len();
     cluster.add_shard(3);
     let mut all = cluster.all();
@@ -119,8 +117,7 @@ fn after_a_resize_each_redis_has_its_own_appendfsync_although_sidecars_have_rest
     wait_for_appendfsync(&cluster, &targets, "always");
 
     targets.iter().for_each(|node| cluster.nodes[*node].kill(NodePart::Sidecar));
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     wait_for_appendfsync(&cluster, &all, "everysec");
     wait::holds_for("the setting of the user stays", Duration::from_secs(2), || {
         cluster.setting(with_always, "appendfsync").as_deref() == Some("always")

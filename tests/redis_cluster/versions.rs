@@ -58,8 +58,7 @@ fn a_cluster_starts_from_the_volumes_of_a_release() {
             fs::create_dir_all(&node.dir).expect("a folder");
             copy_dir(&cluster_files(commit).join(&node.name), &node.dir.join("data"));
         }
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster.assert_has(&stored_keys());
     }
 }
@@ -72,8 +71,7 @@ fn a_new_cluster_begins_with_the_backup_of_a_release() {
         let mut backups = fs::read_dir(cluster_files(commit).join("backups")).expect("a folder");
         let backup = backups.next().expect("a backup").expect("an entry").path();
         cluster.options.env.push(format!("REDIS_RESTORE_FROM={}", backup.display()));
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster.assert_has(&stored_keys());
     }
 }
@@ -83,11 +81,12 @@ fn a_new_cluster_begins_with_the_backup_of_a_release() {
 #[ignore = "needs the latest release: a part of `tests/run all`"]
 fn the_released_version_and_this_one_form_one_cluster() {
     let Some(released) = released_exe() else { return };
-    let Some(options) = options_with_default_limits(&[EVERYSEC_VOLUMES]) else { return };
-    let mut cluster = Cluster::new(options);
+    let Some(mut cluster) = options_with_default_limits(&[EVERYSEC_VOLUMES]).map(Cluster::new)
+    else {
+        return;
+    };
     use_release(&mut cluster, &released);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let mut keys = cluster.write_keys("old", 300);
     for is_upgrade in [true, false] {
         match is_upgrade {
@@ -126,8 +125,7 @@ fn a_record_is_void_once_the_release_has_used_the_volume() {
     cluster.wait_until_recorded();
     cluster.kill(&all);
     use_release(&mut cluster, &released);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     keys.extend(cluster.write_keys("new", 50));
     cluster.kill(&all);
 
@@ -137,8 +135,7 @@ fn a_record_is_void_once_the_release_has_used_the_volume() {
     wait::until("the record is erased", || {
         !fs::read_to_string(&record).unwrap().contains("offset")
     });
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.assert_has(&keys);
 }
 
@@ -153,8 +150,7 @@ fn record_the_files_of_a_release() {
         node.ip = Ipv4Addr::new(127, 0, 77, host);
     }
     cluster.update_peers();
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     assert_eq!(cluster.write_keys("key", KEY_COUNT), stored_keys());
     cluster.wait_until_replicated();
 

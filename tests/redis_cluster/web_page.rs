@@ -19,8 +19,7 @@ fn the_page_shows_shards_machines_a_resize_an_outage_and_the_death_of_its_sideca
     for (index, node) in cluster.nodes.iter_mut().enumerate() {
         node.machine = format!("worker-{}", index % 3);
     }
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.write_keys("key", 30);
     browser.set_screen(1200, 800, "light");
     browser.open(&format!("http://{}:{HTTP_PORT}/", cluster.nodes[0].ip));

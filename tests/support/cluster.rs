@@ -95,8 +95,7 @@ impl Cluster {
     /// Three shards that are complete.
     pub fn formed(options: LocalClusterOptions) -> Cluster {
         let mut cluster = Cluster::new(options);
-        cluster.start_all();
-        cluster.wait_until_complete();
+        cluster.start_until_complete();
         cluster
     }
 
@@ -110,6 +109,11 @@ impl Cluster {
 
     pub fn start_all(&mut self) {
         (0..self.nodes.len()).rev().for_each(|node| self.start(node));
+    }
+
+    pub fn start_until_complete(&mut self) {
+        self.start_all();
+        self.wait_until_complete();
     }
 
     /// Kills all these nodes at the same moment.

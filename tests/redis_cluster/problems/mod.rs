@@ -130,8 +130,7 @@ fn provocation(code: Code) -> Provocation {
         ReplayDenied => AtServers(|it| {
             servers::use_password(it);
             // The start script refuses such a user beside a new volume.
-            it.start_all();
-            it.wait_until_complete();
+            it.start_until_complete();
             it.write_keys("key", 10);
             it.wait_until_recorded();
             it.kill(&[0]);

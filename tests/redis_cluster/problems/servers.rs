@@ -89,8 +89,7 @@ pub fn use_password(cluster: &mut Cluster) {
 
 pub fn take_a_right_from_a_replica(cluster: &mut Cluster) {
     use_password(cluster);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     cluster.query::<()>(cluster.nodes.len() - 1, &["ACL", "SETUSER", "hive", "-xread"]).unwrap();
 }
 
@@ -107,8 +106,7 @@ pub fn a_full_disk_is_the_cause_of_refused_writes() {
     let redis_conf = "cluster-config-save-behavior best-effort".to_owned();
     let mut cluster = Cluster::new(LocalClusterOptions { redis_server, redis_conf, ..options });
     let Some(disks) = cluster.mount_disks() else { return };
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
     let (master, replicas) = cluster.roles(0);
     replicas.iter().for_each(|replica| cluster.nodes[*replica].kill(NodePart::Sidecar));
     disks[master].fill().unwrap();
@@ -141,6 +139,5 @@ fn deleting_the_pods_that_status_names_ends_a_rollout_to_another_secret() {
         (code == 1 && advice.iter().all(|it| words.contains(it))).then_some(()).ok_or(output)
     });
     cluster.kill(&lowest);
-    cluster.start_all();
-    cluster.wait_until_complete();
+    cluster.start_until_complete();
 }
