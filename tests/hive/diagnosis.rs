@@ -110,7 +110,8 @@ fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
 
     // A missing member still refuses the rollout.
     hive.delete_pod(3);
-    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &["n3"]);
+    let reason = StopObstacle::Quorum { left: 1, quorum: 2, is_permanent: false }.to_string();
+    wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &[&reason]);
 }
 
 #[test]
