@@ -69,9 +69,9 @@ pub fn servers_with_volumes() -> impl Iterator<Item = (&'static str, PathBuf)> {
 /// "Redis" or "Valkey", and the major and minor version.
 pub fn product_and_version(server: &Path) -> (String, [u32; 2]) {
     let text = run_for_stdout(Command::new(server).arg("--version"), b"");
-    let (product, version) = text.split_once(" server v=").expect(&text);
+    let (product, version) = text.split_once(" v=").expect(&text);
     let number = |index| version.split('.').nth(index)?.parse().ok();
-    (product.to_owned(), [0, 1].map(|index| number(index).expect(&text)))
+    (product.replace(" server", ""), [0, 1].map(|index| number(index).expect(&text)))
 }
 
 pub fn major_version(server: &Path) -> u32 {
