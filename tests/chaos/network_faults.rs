@@ -23,7 +23,7 @@ const UNREACHABLE_MASTER_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub const NETWORK_STEPS: [ChaosStep; 10] = [
     may_lose_tail("the leader is cut off", isolate_leader),
-    may_lose_tail("nobody hears the leader", |chaos| cut_leader_one_way(chaos, true)),
+    may_lose_tail("packets from the leader are dropped", |chaos| cut_leader_one_way(chaos, true)),
     lossless("the peer port of the leader is cut", block_leader_peer_port),
     may_lose_tail("the Redis port of the leader is cut", block_leader_redis_port),
     may_lose_tail("the leader is unplugged and plugged in again", unplug_leader),
@@ -37,7 +37,7 @@ pub const NETWORK_STEPS: [ChaosStep; 10] = [
 /// The steps that only long runs add.
 pub const LONG_NETWORK_STEPS: [ChaosStep; 5] = [
     may_lose_tail("a follower is cut off", isolate_follower),
-    may_lose_tail("the leader hears nobody", |chaos| cut_leader_one_way(chaos, false)),
+    may_lose_tail("packets to the leader are dropped", |chaos| cut_leader_one_way(chaos, false)),
     lossless("the peer port between two followers is cut", block_follower_peer_port),
     lossless("the Redis port of a follower is cut", block_follower_redis_port),
     lossless("DNS is down while a follower's sidecar restarts", dns_down),

@@ -25,8 +25,8 @@ use crate::helpers::volumes::{self, recorded};
 const ONE_MEMBER: [&str; 1] = ["--members=n1"];
 const APP_RULE: &str = "user app on >secret ~* &* +@all";
 
-/// A server that loads its AOF with the rights of the user `default`, which Redis no longer does
-/// since 8.8.
+/// A server that loads its AOF with the rights of the user `default`. Redis 8.8 and later ignore
+/// these rights while they load, so an older Redis takes their place.
 fn server_that_checks_replay() -> &'static str {
     let is_unchecked = |server: PathBuf| {
         let (product, version) = product_and_version(&server);
