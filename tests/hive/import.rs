@@ -891,6 +891,8 @@ fn the_old_server_returns_without_its_data_after_a_full_sync_that_broke_off() {
         hive.info_counter(importing_host, "master_sync_in_progress") == 1
     });
     fs::remove_file(old.dump_file()).expect("the file exists");
+    // After SIGKILL, the child that saves could live on and keep the link open.
+    old.query::<()>("SHUTDOWN NOSAVE NOW").expect_err("the server ends");
     old.restart();
     wait_for_import(&mut hive, |it| has_words(&it.text, &["0", "501"]));
     assert_cutover_succeeds(&mut hive, &["--force"], &keys);
