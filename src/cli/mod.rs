@@ -30,10 +30,12 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use args::{Cli, Command};
+pub use dev::{MISSING_LETTER_HINT, NO_SUCH_NODE};
 use error::CommandError;
 pub use error::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use hive_config::{AppProxyConfig, Config, ConfigErrors, Outside, ProcessConfig};
 use log::LogDeduplicator;
+pub use restore::UNKNOWN_RESULTS;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::set_no_new_privs;
 use terminal::print_error;

@@ -47,6 +47,14 @@ const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The speed of a full sync on a busy machine, in bytes of memory a second.
 const SLOW_SYNC_RATE: u64 = 12 << 20;
 
+/// An error with one of these phrases leaves open whether the file was restored.
+pub const UNKNOWN_RESULTS: [&str; 3] = [ASK_ANOTHER_NODE, CONNECTION_LOST, NODE_ENDED];
+const ASK_ANOTHER_NODE: &str =
+    "`redis-hive explain` at another node shows whether the file was restored";
+const CONNECTION_LOST: &str = "lost the connection to";
+const NODE_ENDED: &str =
+    "ended before it reported a result: ask another node with `redis-hive status`";
+
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     let from_stdin = args.file == Path::new("-");
     let input = match from_stdin {
@@ -148,8 +156,7 @@ async fn send_restore(
                 let uploaded = upload(args, Arc::clone(input), &addr, (request, body), progress);
                 return while_node_answers(&addr, uploaded).await.map_err(|error| match error {
                     (EXIT_UNAVAILABLE, reason) => {
-                        let advice = "`redis-hive explain` at another node shows whether the file was restored";
-                        (EXIT_FAILED, format!("{reason}: {advice}"))
+                        (EXIT_FAILED, format!("{reason}: {ASK_ANOTHER_NODE}"))
                     }
                     error => error,
                 });
@@ -207,7 +214,7 @@ async fn read_response(
     loop {
         tokio::select! {
             reply = request.next_response() => {
-                let to_failure = |error| (EXIT_FAILED, format!("the connection to {addr} broke: {error}"));
+                let to_failure = |error| (EXIT_FAILED, format!("{CONNECTION_LOST} {addr}: {error}"));
                 return reply.map_err(to_failure);
             }
             _ = ticker.tick() => progress.show_step(description),
@@ -256,12 +263,7 @@ async fn upload(
     };
     match reply {
         Some(response) => node_api::parse_outcome(addr, &response, RESTORE_UNSUPPORTED),
-        None => {
-            let reason = format!(
-                "{addr} ended before it reported a result: ask another node with `redis-hive status`"
-            );
-            Err((EXIT_FAILED, reason))
-        }
+        None => Err((EXIT_FAILED, format!("{addr} {NODE_ENDED}"))),
     }
 }
 

@@ -148,6 +148,9 @@ async fn save_data(node: &impl Node, discard: bool) -> Result<Option<String>, Re
     })
 }
 
+/// How the reason for [`Outcome::Undecided`] begins.
+pub const UNDECIDED: &str = "no master has the new data yet";
+
 /// The number of keys if the data was replaced, and otherwise what has happened instead.
 pub fn keys_or_reason(node: &impl Node, outcome: &Outcome) -> Result<u64, String> {
     match outcome {
@@ -172,8 +175,8 @@ pub fn keys_or_reason(node: &impl Node, outcome: &Outcome) -> Result<u64, String
             ))
         }
         Outcome::Undecided => Err(format!(
-            "no master has the new data yet. If the hive has continued with its earlier data, that \
-             data may stay: `redis-hive explain` shows whether {} has become the master since",
+            "{UNDECIDED}. If the hive has continued with its earlier data, that data may stay: \
+             `redis-hive explain` shows whether {} has become the master since",
             node.id().ip
         )),
     }

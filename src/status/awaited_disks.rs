@@ -99,9 +99,12 @@ pub(crate) fn awaited_members_problem(view: &ElectionStatus) -> Option<Problem> 
     })
 }
 
+/// What a list of volumes has in place of a number of keys that is not known yet.
+pub const STILL_LOADING: &str = "data that is still loading";
+
 fn describe_disk(name: &str, copy: &DataCopy) -> String {
     let keys = match copy.info.keys {
-        _ if copy.info.loading => "data that is still loading".to_owned(),
+        _ if copy.info.loading => STILL_LOADING.to_owned(),
         1 => "1 key".to_owned(),
         keys => format!("{keys} keys"),
     };

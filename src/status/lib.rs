@@ -23,6 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use awaited_disks::STILL_LOADING;
 use hive_election_api::string_enum;
 pub use journal::{Transition, TransitionKind};
 use node_names::{NodeDirectory, NodeNames};

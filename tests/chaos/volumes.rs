@@ -230,7 +230,8 @@ pub fn await_start_without(chaos: &mut ChaosRun, missing: &[u8], expected: Start
             let before_disks =
                 Code::WaitsForDisks.entry().template.split("{}").nth(1).expect("a list");
             let disks = text.split_once(before_disks).unwrap_or_default().1;
-            !disks.contains("loading") && disks.split("; ").count() == present.len()
+            !disks.contains(hive_status::STILL_LOADING)
+                && disks.split("; ").count() == present.len()
         };
         reported(chaos, Code::WaitsForDisks).is_some_and(|texts| texts.iter().all(lists_all))
     };

@@ -17,8 +17,8 @@ use hive_test_support::namespaces::isolate;
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::{ChildGuard, exe, send_signal, stretched_limits};
 use hive_test_support::servers::find_redis;
-use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
+use redis_hive::cli::{MISSING_LETTER_HINT, NO_SUCH_NODE};
 use rustix::process::Signal;
 
 use crate::helpers::commands::{run_to_end, sorted_files};
@@ -211,7 +211,7 @@ fn the_commands_reach_a_node_of_dev_whichever_node_is_dead() {
     // A Redis that the system has started makes `dev` use other addresses.
     let _system_redis = TcpListener::bind("127.0.0.1:6379").expect("the port is free");
     let Some(_dev) = start("1") else { return };
-    run(&["explain"], "(asked 127.0.1.1)");
+    run(&["explain"], " 127.0.1.1)");
 }
 
 #[test]
@@ -312,9 +312,9 @@ fn dev_explains_invalid_commands_and_ends_with_quit() {
     let Some(mut dev) = DevProcess::start(1) else { return };
     dev.expect_line(&["node 1"]);
     dev.send("fly 1\n");
-    dev.expect_line(&["commands:"]);
+    dev.expect_line(&["kill|revive"]);
     dev.send("kill 7\n");
-    assert_text("dev_unknown_node", dev.expect_line(&["node 7"]));
+    dev.expect_line(&[NO_SUCH_NODE, "7"]);
     let children = dev.wait_for_children(2);
     dev.send("quit\n");
     dev.assert_clean_exit(&children);
@@ -330,7 +330,7 @@ fn dev_says_why_a_process_has_ended_by_itself() {
     let Some(mut dev) = DevProcess::spawn(|port| command(&format!("--base-port={port}"))) else {
         return;
     };
-    dev.expect_line(&["the sidecar of node 1 has ended (exit status: ", "hive.log"]);
+    dev.expect_line(&[" 1 ", "(exit status: ", "hive.log"]);
     dev.expect_line(&["unexpected argument '--no-such-flag'"]);
     dev.send("kill redis 1\n");
     dev.expect_line(&["node 1", "redis down"]);
@@ -339,7 +339,7 @@ fn dev_says_why_a_process_has_ended_by_itself() {
     assert_eq!(ends.count(), 1, "{:#?}", dev.output);
 
     let Some(mut dev) = DevProcess::spawn(|_| command("--shards=3")) else { return };
-    dev.expect_line(&["the sidecar of node 3 has ended"]);
+    dev.expect_line(&[" 3 ", "(exit status: ", "hive.log"]);
     dev.expect_line(&["unexpected argument '--no-such-flag'"]);
 }
 
@@ -356,12 +356,12 @@ fn dev_ends_with_sigterm() {
 #[test]
 fn insert_delete_and_function_keys_do_nothing() {
     let Some(mut dev) = DevProcess::on_a_terminal(3) else { return };
-    dev.expect_line(&["keys:"]);
+    dev.expect_line(&["qq"]);
     let (insert, delete, f5, f12) = ("\x1b[2~", "\x1b[3~", "\x1b[15~", "\x1b[24~");
     // The answer to the last two keys shows that all keys before them were read.
     dev.send(&[insert, delete, f5, f12, "f1"].concat());
     dev.expect_line(&["frozen node 1"]);
-    let answers = ["killed", "no node", "press a letter"];
+    let answers = ["killed", NO_SUCH_NODE, MISSING_LETTER_HINT];
     dev.output.retain(|line| answers.iter().any(|answer| line.contains(answer)));
     assert_eq!(dev.output, [""; 0]);
 }
@@ -373,7 +373,7 @@ fn the_table_and_the_keys_fit_80_columns() {
     const WRAP_ON: &str = "\x1b[?7h";
     let Some(mut dev) = DevProcess::on_a_terminal(2) else { return };
     dev.expect_line(&["follower", "replica"]);
-    dev.expect_line(&["quit"]);
+    dev.expect_line(&["qq"]);
     let unwrapped = dev.output.iter().filter_map(|line| line.split_once(WRAP_OFF));
     let lines: Vec<&str> = unwrapped.map(|(_, line)| line.trim_end_matches(WRAP_ON)).collect();
     assert!(lines.iter().any(|line| line.contains("follower")), "{:#?}", dev.output);

@@ -18,6 +18,8 @@ use super::screen::{DevScreen, DevView};
 /// The interval between two status requests to a node, and between two redraws.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
+pub const NO_SUCH_NODE: &str = "there is no node";
+
 /// The nodes of a hive or of a cluster. The number of a node is the last byte of its address.
 pub(super) trait DevNodes {
     /// The address and the processes of each node, in the order of their numbers.
@@ -144,7 +146,7 @@ fn apply(
     keeps_data: bool,
 ) -> String {
     let Some((_, node)) = nodes.nodes().into_iter().find(|(ip, _)| ip.octets()[3] == host) else {
-        return format!("there is no node {host}");
+        return format!("{NO_SUCH_NODE} {host}");
     };
     let subject = match part {
         NodePart::Redis => format!("the Redis of node {host}"),

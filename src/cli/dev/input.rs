@@ -18,7 +18,7 @@ pub(super) const KEYS_HELP: [&str; 2] = [
 pub(super) const COMMANDS_HELP: &str =
     "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
 /// Shown for a digit without a letter, which does nothing so that no single key can kill a node.
-const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
+pub const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
 /// Shown for the first `q`: quitting needs a second one, because it destroys all data.
 const CONFIRM_QUIT_HINT: &str = "press q again to end all nodes: their data is lost";
 /// The bytes of one escape sequence arrive within this time. Later bytes are a new key.

@@ -22,6 +22,9 @@ use hive_local::process;
 use super::args::DevArgs;
 use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 
+pub use console::NO_SUCH_NODE;
+pub use input::MISSING_LETTER_HINT;
+
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hive_local::nodes::{NodePart, PROXY_PORT};
+use hive_operations::UNDECIDED;
 use hive_test_support::chaos::data_types::{Digest, write_all_types};
 use hive_test_support::chaos::history::ClientHistory;
 use hive_test_support::chaos::hive::{ChaosHive, PlainServer};
@@ -14,6 +15,7 @@ use hive_test_support::chaos::{network, now_us};
 use hive_test_support::service::Endpoints;
 use hive_test_support::wait;
 use redis::Connection;
+use redis_hive::cli::UNKNOWN_RESULTS;
 
 use super::acts;
 use super::scenario::{CommandOutput, Scenario, masters};
@@ -268,10 +270,8 @@ fn find_wrong_report(
     took_effect: bool,
     may_be_lost: bool,
 ) -> Option<String> {
-    const UNKNOWN_RESULT: [&str; 3] =
-        ["the connection to", "ended before it reported a result", "shows whether"];
-    let is_unknown =
-        output.code == Some(69) || UNKNOWN_RESULT.iter().any(|text| output.text.contains(text));
+    let mut phrases = UNKNOWN_RESULTS.iter().chain(&[UNDECIDED]);
+    let is_unknown = output.code == Some(69) || phrases.any(|it| output.text.contains(it));
     match (output.result(), took_effect) {
         (Ok(()), false) if !may_be_lost => {
             Some(format!("THE NEW DATA IS LOST after a success: {}", output.text))
@@ -289,10 +289,10 @@ pub fn self_check_reports() -> Result<(), String> {
     // and whether the report is wrong.
     for case @ (code, text, took_effect, may_be_lost, is_wrong) in [
         (0, "done", false, false, true),
-        (0, "`status` shows whether all have it", false, false, true),
+        (0, UNDECIDED, false, false, true),
         (0, "done", false, true, false),
         (1, "refused", true, true, true),
-        (1, "`status` shows whether it is done", true, false, false),
+        (1, UNDECIDED, true, false, false),
     ] {
         let output = CommandOutput { code: Some(code), text: text.to_owned() };
         if find_wrong_report(&output, took_effect, may_be_lost).is_some() != is_wrong {
