@@ -207,9 +207,6 @@ mod tests {
             clients: vec![],
             ..example_clients()
         };
-        assert_eq!(
-            render_clients(&empty, &NodeDirectory::default(), 80),
-            "0 clients of 10.0.0.1\n"
-        );
+        insta::assert_snapshot!(render_clients(&empty, &NodeDirectory::default(), 80));
     }
 }

@@ -529,16 +529,15 @@ mod tests {
     #[test]
     fn the_setting_that_is_the_reason_is_named_with_its_file() {
         let bound = explained(RedisState::Gone, Some(&settings()));
-        let line = "the line `bind 127.0.0.1 -::1` of /etc/redis/redis.conf";
-        assert_problem(&bound, RedisState::Gone, Code::RedisBound, line);
+        assert_problem(&bound, RedisState::Gone, Code::RedisBound, "`bind 127.0.0.1 -::1`");
+        assert_problem(&bound, RedisState::Gone, Code::RedisBound, "/etc/redis/redis.conf");
         let protected_mode =
             NetworkSettings { protected_mode: true, config_file: String::new(), ..settings() };
         // Protected mode counts as `Gone`, whether or not its error was read before the connection
         // closed.
         for state in [RedisState::Unusable, RedisState::Silent] {
             let result = explained(state, Some(&protected_mode));
-            let line = "its setting `protected-mode yes`";
-            assert_problem(&result, RedisState::Gone, Code::RedisClosed, line);
+            assert_problem(&result, RedisState::Gone, Code::RedisClosed, "`protected-mode yes`");
         }
         let with_acl_file = NetworkSettings { acl_file: "/users.acl".to_owned(), ..protected_mode };
         let result = explained(RedisState::Unusable, Some(&with_acl_file));

@@ -1089,7 +1089,7 @@ mod tests {
     #[test]
     fn a_sentence_about_many_stays_short() {
         let many: Vec<IpAddr> = (1..=50).map(|host| node_id(host).ip).collect();
-        assert_eq!(format_nodes(&many), "10.0.0.1, 10.0.0.2, 10.0.0.3 and 47 more");
+        insta::assert_snapshot!(format_nodes(&many));
         assert_eq!(format_nodes(&many[..3]), "10.0.0.1, 10.0.0.2, 10.0.0.3");
     }
 }

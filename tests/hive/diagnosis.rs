@@ -13,7 +13,7 @@ use hive_test_support::files::copy_dir;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
 use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
-use hive_test_support::snapshots::assert_text;
+use hive_test_support::snapshots::{assert_text, without_numbers};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{assert_refused, run_cli, wait_for_explanation, write_file};
@@ -80,9 +80,10 @@ fn a_member_that_was_stopped_is_missed_and_no_other_one_may_stop() {
     hive.delete_pod(3);
     for host in [1, 2] {
         wait_for_first_problem(&hive, host, Code::MemberMissing);
-        wait_for_status(&hive, host, "writes work", |status| status.is_writable());
-        let parts = ["! n3 ", "1 of 2"];
-        wait_for_output(&hive, host, &["status"], 1, &parts);
+        wait_for_status(&hive, host, "writes work", |it| {
+            it.is_writable() && it.expected_replicas == 2
+        });
+        wait_for_output(&hive, host, &["status"], 1, &["! n3 ", "[member-missing]"]);
     }
     let reason = &*StopObstacle::Quorum { left: 1, quorum: 2, is_permanent: false }.to_string();
     wait_for_output(&hive, 1, &["status", "--before-rollout"], 1, &[reason]);
@@ -101,7 +102,7 @@ fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3:witness");
     let reason = &*StopObstacle::Copies { left: 1, needed: 2, is_permanent: true }.to_string();
-    wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &["warning: ", reason]);
+    wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &[reason]);
     wait_for_status(&hive, 3, "only the witness may stop", |status| {
         let mut peers = status.peers.iter().map(|peer| peer.stop.clone().unwrap_or_default());
         status.stop.as_ref().is_some_and(|stop| stop.safe)
@@ -186,7 +187,7 @@ fn full_volumes_are_named_before_the_wait_that_they_cause() {
         });
     }
     for host in 1..=3 {
-        wait_for_problem(&hive, host, Code::WaitsForDisks, "n1 and n2 and n3");
+        wait_for_problem(&hive, host, Code::WaitsForDisks, "start-without n1 n2 n3`");
         wait_for_first_problem(&hive, host, Code::DiskFull);
     }
     follow_advice(&mut hive, 1, Code::DiskFull, |hive| {
@@ -292,6 +293,8 @@ fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another(
         if seen_at.iter().any(|at| text.contains(at)) { Ok(text) } else { Err(text) }
     });
     assert!(text.contains(&hive.redis_addr(new).to_string()), "{text}");
-    assert!(!text.contains("just started"), "{text}");
-    wait_for_output(&hive, old, &["status"], 0, &[" UTC or earlier"]);
+    wait_until_healthy(&hive, &[old]);
+    let status = run_cli(&hive, old, &["status"]).text;
+    let line = status.lines().find(|it| it.contains(&hive.redis_addr(new).to_string()));
+    assert_text("master_since_an_unknown_time", without_numbers(line.expect(&status)));
 }

@@ -182,11 +182,12 @@ fn a_copy_that_has_skipped_writes_follows_a_master_but_is_not_promoted() {
     set_default(&hive, "");
     hive.kill(replica, NodePart::Both);
     hive.restart(replica, NodePart::Both);
-    wait_for_problem(&hive, replica, Code::ReplayDenied, &format!("line 2 of {acl_file}"));
+    wait_for_problem(&hive, replica, Code::ReplayDenied, &acl_file);
+    wait_for_problem(&hive, replica, Code::ReplayDenied, " 2 ");
     let master = wait_until_recorded(&mut hive);
     assert_eq!(query_redis::<u32>(&hive, replica, "DBSIZE"), 4);
     assert_eq!(sorted_files(&volume(&hive, replica).join("rescued")).len(), 1);
-    assert_refused(check_command(&hive, replica), &format!("line 2 of {acl_file}"));
+    assert_refused(check_command(&hive, replica), &acl_file);
 
     restart_all(&mut hive, 3, |_| {});
     wait_for_problem(&hive, master, Code::LoadIncomplete, "redis-hive.incomplete");

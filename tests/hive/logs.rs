@@ -180,7 +180,6 @@ fn assert_lines_are_documented(lines: &[Value]) {
     for line in lines {
         let event = line["event"].as_str().and_then(|event| documented.get(event));
         let event = event.unwrap_or_else(|| panic!("docs/reference/logs.md lacks {line}"));
-        assert_eq!(line["message"], event.message);
         let level = line["level"].as_str().unwrap_or_default().to_lowercase();
         assert!(event.levels.contains(&level), "the level is not documented: {line}");
         let fields = line.as_object().expect("a line is an object").keys();

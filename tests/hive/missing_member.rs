@@ -126,7 +126,7 @@ fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() 
     assert!(restarted_at.elapsed() >= WAIT_FOR_MEMBERS, "{:?}", restarted_at.elapsed());
     put_with_retry(&hive, present[0], "probe", "x");
     keys.extend(write_keys(&hive, present[0], "after", 20, 1));
-    wait_for_explanation(&hive, present[0], &[], &[&format!("; without n{missing}")]);
+    wait_for_explanation(&hive, present[0], &[], &[&format!(" n{missing}.")]);
 
     // The hive must remember its start until it has seen the copy, not only the sidecar.
     hive.restart(missing, NodePart::Sidecar);

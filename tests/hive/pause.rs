@@ -41,8 +41,7 @@ fn no_node_takes_over_from_a_dead_leader_in_a_pause() {
     wait_for_pause(&mut hive, false);
     assert_ne!(after.master, before.master);
     for host in others {
-        let expected = ["Ada at 127.0.0.1 requested a pause", "Bob at 127.0.0.1 requested the end"];
-        wait_for_explanation(&hive, host, &[], &expected);
+        wait_for_explanation(&hive, host, &[], &["Ada ", "Bob ", " 127.0.0.1 "]);
     }
     put_with_retry(&hive, others[0], "again", "written");
     assert_all_have_keys(&mut hive, after.leader, &keys);

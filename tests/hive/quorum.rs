@@ -34,8 +34,7 @@ fn a_leader_without_its_quorum_accepts_no_writes() {
         let before = hive.wait_until_stable();
         let lease_ms = wait::until("a lease", || read_status(&hive, before.leader).lease_ms);
         assert!(Duration::from_millis(lease_ms) <= SHORT_LEASE, "the lease has {lease_ms} ms");
-        let status = run_cli(&hive, before.leader, &["status", "--all"]);
-        assert!(status.text.contains("quorum  2, lease"), "{status:?}");
+        assert_eq!(read_status(&hive, before.leader).quorum, 2);
         let followers = all_but(before.leader);
         let writer = Writer::start(&hive, name, &[hive.write_addr(before.leader)]);
         writer.wait_for(20);
@@ -149,7 +148,7 @@ fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
     put_with_retry(&hive, survivor, "after", "written");
     wait_for_three_members(&hive, after.leader, true);
     let status = run_cli(&hive, after.leader, &["status", "--all"]);
-    assert!(status.text.contains("members 3 of 3 count: n1, n2, n3"), "{status:?}");
+    assert!(status.text.contains(" n1, n2, n3\n"), "{status:?}");
     wait_until_healthy(&hive, &[survivor]);
 
     hive.thaw(before.leader, NodePart::Both);

@@ -3,10 +3,11 @@
 use std::thread;
 
 use hive_local::nodes::NodePart;
+use hive_status::TransitionKind;
 use hive_status::problem::Code;
-use hive_status::{Transition, TransitionKind};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 
 use crate::helpers::checks::assert_lacks_keys;
@@ -47,10 +48,8 @@ fn the_discarded_copy_is_saved() {
     assert_all_have_keys(&mut hive, 2, &winning_keys);
     assert_lacks_keys(&hive, &[2], &discarded_keys);
     let journal = read_status(&hive, 2).transitions;
-    let names_data = |entry: &Transition| {
-        entry.kind == TransitionKind::SteppedDown && entry.reason.contains("data")
-    };
-    assert!(journal.iter().any(names_data), "{journal:#?}");
+    let entry = journal.iter().find(|it| it.kind == TransitionKind::SteppedDown);
+    assert_text("smaller_data_set", &entry.expect("the loser has stepped down").reason);
 
     let saved = sorted_files(&rescue_dir(&hive));
     let [file] = &saved[..] else { panic!("expected one saved copy: {saved:?}") };

@@ -46,7 +46,7 @@ fn another_program_on_the_port_of_redis_is_reported() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_redis_with_another_password_is_reported() {
-    assert_reported_and_harmless(Code::RedisLogin, "credentials", |hive| {
+    assert_reported_and_harmless(Code::RedisLogin, "NOAUTH", |hive| {
         start_bad_server(hive, &["--requirepass", "unknown"])
     });
 }
@@ -54,7 +54,7 @@ fn a_redis_with_another_password_is_reported() {
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_redis_cluster_node_is_reported() {
-    assert_reported_and_harmless(Code::RedisCluster, "luster", |hive| {
+    assert_reported_and_harmless(Code::RedisCluster, "6379", |hive| {
         start_bad_server(hive, &["--cluster-enabled", "yes"])
     });
 }

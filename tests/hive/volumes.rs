@@ -101,8 +101,8 @@ fn a_volume_of_an_earlier_life_waits_until_a_person_chooses() {
 
     kill_all(&mut hive);
     (1..=3).for_each(|host| hive.restart(host, NodePart::Both));
-    let holders = format!("n{} and n{} (401 keys)", others[0], others[1]);
-    wait_for_problem(&hive, 1, Code::LineageConflict, &holders);
+    wait_for_problem(&hive, 1, Code::LineageConflict, &format!("n{} (401 ", others[1]));
+    wait_for_problem(&hive, 1, Code::LineageConflict, &format!("start-without n{replica}`"));
     follow_advice(&mut hive, 1, Code::LineageConflict, |hive| choose_data_of(hive, others[0]));
     wait_until_recorded(&hive, &[1, 2, 3]);
     assert_all_have_keys(&mut hive, 1, &keys);

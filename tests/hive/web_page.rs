@@ -110,7 +110,7 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let others = (1..=3).filter(|host| *host != own).map(|host| page_url(&hive, host));
     assert_eq!(browser.eval(links), others.collect::<Vec<_>>().join(","));
     // Without news from its node, the page must not claim that draining is safe.
-    assert_eq!(browser.text("#drain"), "unknown now");
+    assert_text("drain_of_a_lost_node", browser.text("#drain"));
     assert!(!browser.eval(TABLE_SCRIPT).to_string().contains("yes: "));
     browser.screenshot("lost");
     hive.restart(own, NodePart::Sidecar);

@@ -329,7 +329,7 @@ async fn every_setting_that_voids_the_promise_is_reported() {
     driver.expect_status("a warning", |it| has_warning(it, Code::UnsafeSetting)).await;
     let warnings = driver.status().warnings;
     for setting in settings.split("--").skip(2) {
-        let quoted = format!("has `{}`", setting.trim());
+        let quoted = format!("`{}`", setting.trim());
         assert!(warnings.iter().any(|it| it.contains(&quoted)), "{setting}: {warnings:?}");
     }
 }

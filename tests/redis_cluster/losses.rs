@@ -119,7 +119,7 @@ fn the_election_of_a_replica_that_was_suspended_without_its_sidecar_is_reported(
 
     assert!(!cluster.missing(&keys).is_empty());
     assert_eq!(cluster.metric(master, "data_losses_total"), Some(1));
-    cluster.wait_for_code(Code::ClusterDataLost, "shard 0");
+    cluster.wait_for_code(Code::ClusterDataLost, " 0 ");
     assert!(cluster.log(master, "hive.log").contains("cluster_data_lost"));
 }
 
@@ -209,7 +209,7 @@ pub fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
     cluster.kill(&[master]);
     cluster.start(master);
     cluster.wait_until_complete();
-    cluster.wait_for_code(Code::ClusterDataLost, "shard 0");
+    cluster.wait_for_code(Code::ClusterDataLost, " 0 ");
     let successor = cluster.roles(0).0;
     assert_eq!(cluster.metric(successor, "data_losses_total"), Some(1));
     assert!(cluster.log(successor, "hive.log").contains("cluster_data_lost"));

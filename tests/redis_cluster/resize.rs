@@ -92,7 +92,7 @@ pub fn status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left
         cluster.add_shard(3);
         cluster.set_shards(4).unwrap();
         cluster.start_all();
-        cluster.wait_for_code(Code::ClusterIoThreads, "has `io-threads 2`");
+        cluster.wait_for_code(Code::ClusterIoThreads, "`io-threads 2`");
         cluster.all().into_iter().for_each(|node| set(cluster, node, "io-threads", "1"));
         cluster.stop(master);
     });

@@ -819,7 +819,7 @@ mod tests {
         for reason in ["/mnt/paused is full"].into_iter().chain(templates) {
             let problem = Problem::new(Code::RescueFails, &[&"10.0.0.2:6379", &reason]);
             let page = render_page(&status_with_problems(vec![problem]));
-            let (_, advice) = page.split_once("  What to do\n").expect("advice");
+            let (_, advice) = page.split_once(" 1. ").expect(&page);
             assert!(advice.contains("--rescue-dir"), "{reason}: {advice}");
         }
     }

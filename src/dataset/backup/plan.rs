@@ -286,7 +286,7 @@ mod tests {
         let mut status = example_status();
         assert_eq!(check_no_other_backup(&status, None), Ok(()));
         status.peers[1].backups = vec!["running".to_owned()];
-        assert_eq!(check_no_other_backup(&status, None), Err("10.0.0.3 makes a backup".to_owned()));
+        assert!(check_no_other_backup(&status, None).is_err_and(|it| it.contains("10.0.0.3")));
         assert_eq!(check_no_other_backup(&status, Some(node(2))), Ok(()));
         assert!(check_no_other_backup(&status, Some(node(4))).is_err());
     }

@@ -48,7 +48,8 @@ async fn switchover_pause_and_resume_send_the_request_and_print_the_result() {
         let args = [args, &common].concat();
         let (output, ()) = tokio::join!(run_cli(&args, &[]), answer);
         assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{args:?}");
-        assert!(output.stdout.starts_with("10.0.0.3 leads?, 12 ms\nnext: "), "{output:?}");
+        assert!(output.stdout.starts_with("10.0.0.3 leads?, 12 ms\n"), "{output:?}");
+        assert_eq!(output.stdout.lines().count(), 2, "the next step is missing: {output:?}");
     }
 }
 
@@ -59,7 +60,7 @@ async fn a_refused_request_prints_the_reason_and_the_next_step() {
     for result in [AdminResult::Conflict, AdminResult::Ineligible, AdminResult::Failed] {
         let (output, _) = tokio::join!(run_cli(&args, &[]), node.answer_admin_call(result, "why"));
         assert_eq!((output.code, output.stdout.as_str()), (Some(1), ""), "{result:?}");
-        assert!(output.stderr.starts_with("redis-hive: why\nredis-hive: next: "), "{output:?}");
+        assert!(output.stderr.starts_with("redis-hive: why\nredis-hive: "), "{output:?}");
     }
 }
 
@@ -147,8 +148,7 @@ async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
     };
     let (output, ()) = tokio::join!(run_cli(&args, &[]), answer);
     assert_eq!(output.code, Some(0), "{output:?}");
-    let expected = "10.0.0.3 leads\nIt took 12.0 ms (holding clients";
-    assert!(output.stdout.starts_with(expected), "{output:?}");
+    assert!(has_words(&output.stdout, &["12.0", "7.0", "5.0"]), "{output:?}");
 }
 
 #[tokio::test]
@@ -157,12 +157,12 @@ async fn explain_reads_a_long_journal_from_its_oldest_to_its_newest_entry() {
     // The command would also ask the peers for their journals.
     node.set_status(|status| status.peers.clear());
     fill_journal(&node, 256, 2_000);
-    for (epoch, expected) in
-        [("1", "Epoch 1 began"), ("256", "Epoch 256 began"), ("999", "epochs 1 to 256")]
+    for (epoch, code, epochs) in
+        [("1", 0, &["1"][..]), ("256", 0, &["256"]), ("999", 1, &["1", "256"])]
     {
         let output = run_cli(&["explain", epoch, &node.http_flag()], &[]).await;
-        let text = (output.stdout + &output.stderr).replace('\n', " ");
-        assert!(text.contains(expected), "{text:.500}");
+        let text = output.stdout + &output.stderr;
+        assert!(output.code == Some(code) && has_words(&text, epochs), "{text:.500}");
     }
 }
 

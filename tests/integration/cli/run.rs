@@ -108,7 +108,7 @@ async fn a_single_node_is_paused_and_resumed_and_has_no_successor() {
         let output = run_cli(&[args, &[&node.http_flag()]].concat(), &[]).await;
         let text = format!("{}{}", output.stdout, output.stderr);
         let lines: Vec<&str> = text.lines().collect();
-        assert!(matches!(lines[..], [_, last] if last.contains("next: ")), "{output:?}");
+        assert!(matches!(lines[..], [_, last] if last.contains("`redis-hive ")), "{output:?}");
         output.code
     };
     assert_eq!(run_admin(&["switchover"]).await, Some(1), "there is no successor");
@@ -137,7 +137,7 @@ async fn admin_requests_to_a_node_with_a_secret_need_the_secret() {
     for args in [&["pause", &http][..], &["pause", &http, &wrong]] {
         let output = run_cli(args, &[]).await;
         assert_eq!(output.code, Some(1), "{output:?}");
-        assert!(output.stderr.contains("Authorization: Bearer"), "{output:?}");
+        assert!(output.stderr.contains("--secret-file"), "{output:?}");
     }
     assert!(!node.log_lines("http_refused").is_empty(), "{}", node.log());
     assert!(!node.expect_status("a status", |_| true).await.paused);

@@ -4,7 +4,7 @@ use hive_status::Status;
 use hive_test_support::ports::free_ports;
 use hive_test_support::redis_server::unused_address;
 use hive_test_support::settings::follower_status;
-use hive_test_support::snapshots::Texts;
+use hive_test_support::snapshots::{Texts, assert_text};
 use rustix::process::Signal;
 
 use super::{
@@ -18,9 +18,7 @@ async fn a_healthy_hive_is_printed_as_text_and_as_json() {
     let node = FakeNode::start();
     let text = run_cli(&["status", "--all", &node.http_flag()], &[]).await;
     assert_eq!((text.code, text.stderr.as_str()), (Some(0), ""));
-    assert!(text.stdout.contains("master 10.0.0.1:6379, epoch 7"), "{text:?}");
-    let clients = "12 clients, 0 held, 0 moved, 3 read from the local copy";
-    assert!(text.stdout.contains(clients), "{text:?}");
+    assert_text("healthy_status", &text.stdout);
     assert!(!text.stdout.contains('\x1b'), "a pipe gets colours");
 
     let json = run_cli(&["status", "--json", &node.http_flag()], &[]).await;

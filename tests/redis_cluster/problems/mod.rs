@@ -362,9 +362,7 @@ fn no_name_is_guessed_for_a_member_of_a_shard_that_is_not_numbered() {
         let mut reports = Reports::healthy();
         reports.pods[renamed].report.member = "alpha".into();
         reports.kill(3);
-        let problem =
-            "shard 1 has 1 of its 2 Redis servers in service, because a member does not answer";
-        assert_eq!(reports.settle().problems, [problem]);
+        assert_text("unnamed_member", reports.settle().problems.join("\n"));
     }
 }
 
