@@ -302,6 +302,12 @@ impl Application {
         })
     }
 
+    /// A busy machine may need longer to load a library than a write may take.
+    fn check_start(&mut self, keys: Vec<String>) -> Result<(), String> {
+        self.wait_for_success(&["start".to_owned()], LIMIT)?;
+        self.check_lone_write(keys)
+    }
+
     /// A write finds its master without the help of other commands, and further writes succeed.
     fn check_lone_write(&mut self, mut keys: Vec<String>) -> Result<(), String> {
         keys.push(self.write());
@@ -361,7 +367,7 @@ fn clients_survive_every_event(has_tls: bool) {
     let Some(mut pods) = Pods::formed(has_tls) else { return };
     let applications = &mut LIBRARIES.map(|library| Application::start(library, &pods));
     let (undisturbed, recovery) = (Application::check_undisturbed, Application::check_recovery);
-    write_during("the start", applications, Application::check_lone_write, || {});
+    write_during("the start", applications, Application::check_start, || {});
 
     pods.roll_out();
     write_during("after a rollout while idle", applications, Application::check_lone_write, || {});

@@ -26,6 +26,7 @@ def execute(client: RedisCluster, command: str, key: str) -> None:
 
 def main() -> None:
     client = runpy.run_path(sys.argv[1])["client"]
+    print("start ok", flush=True)
     # The newest command goes first, so that the backlog of an outage does not hide its end.
     lines: LifoQueue[str] = LifoQueue()
 
