@@ -767,7 +767,8 @@ fn the_sidecar_cannot_have_the_name_of_another_user_that_the_script_makes() {
         let output = output.expect("a shell");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(64), "{username}: {stderr}");
-        assert!(stderr.contains("HIVE_REDIS_USERNAME") && stderr.contains(username), "{stderr}");
+        assert!(stderr.contains("HIVE_REDIS_USERNAME"), "{stderr}");
+        assert!(stderr.contains(&format!("'{username}'")), "{stderr}");
     }
 }
 

@@ -137,7 +137,7 @@ async fn admin_requests_to_a_node_with_a_secret_need_the_secret() {
     for args in [&["pause", &http][..], &["pause", &http, &wrong]] {
         let output = run_cli(args, &[]).await;
         assert_eq!(output.code, Some(1), "{output:?}");
-        assert!(output.stderr.contains("--secret-file"), "{output:?}");
+        assert!(output.stderr.contains("Authorization: Bearer"), "{output:?}");
     }
     assert!(!node.log_lines("http_refused").is_empty(), "{}", node.log());
     assert!(!node.expect_status("a status", |_| true).await.paused);
