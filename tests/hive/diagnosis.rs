@@ -10,7 +10,7 @@ use hive_local::nodes::NodePart;
 use hive_status::TransitionKind;
 use hive_status::problem::{Code, Problem};
 use hive_test_support::files::copy_dir;
-use hive_test_support::keys::{assert_all_have_keys, put_with_retry};
+use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
 use hive_test_support::namespaces::{configure, isolate};
 use hive_test_support::process::exe;
 use hive_test_support::snapshots::{assert_text, without_numbers};
@@ -102,7 +102,7 @@ fn with_two_copies_and_a_witness_only_the_witness_may_stop() {
     let Some(mut hive) = Hive::with_flags(0, &DURABLE_FLAGS) else { return };
     start_members(&mut hive, "n1,n2,n3:witness");
     let reason = &*StopObstacle::Copies { left: 1, needed: 2, is_permanent: true }.to_string();
-    wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &[reason]);
+    wait_for_output(&hive, 3, &["status", "--before-rollout"], 0, &["warning: ", reason]);
     wait_for_status(&hive, 3, "only the witness may stop", |status| {
         let mut peers = status.peers.iter().map(|peer| peer.stop.clone().unwrap_or_default());
         status.stop.as_ref().is_some_and(|stop| stop.safe)
@@ -275,22 +275,23 @@ fn a_node_that_started_after_a_failover_explains_it_from_the_journal_of_another(
     let Some(mut hive) = Hive::with_nodes(3) else { return };
     let old = hive.wait_until_stable().master;
     put_with_retry(&hive, old, "key", "value");
+    let keys = write_keys(&hive, old, "kept", 1, 1);
     hive.kill(old, NodePart::Both);
     let new = hive.wait_until_stable().master;
     hive.restart(old, NodePart::Both);
     hive.wait_until_stable();
+    assert_all_have_keys(&mut hive, new, &keys);
 
-    let seen_at = all_but(old).map(|host| {
+    let seen = all_but(old).map(|host| {
         let mut changes = read_status(&hive, host).transitions.into_iter();
-        changes
-            .find(|it| it.kind == TransitionKind::Failover)
-            .expect("the node saw the failover")
-            .at
+        changes.find(|it| it.kind == TransitionKind::Failover).expect("the node saw the failover")
     });
-    // Only the journals of the other nodes have the time of the change.
+    assert!(seen.iter().any(|it| !it.why.is_empty()), "{seen:?}");
+    // Only the journals of the other nodes have the time and the cause of the change.
     let text = wait::until("the old master explains the failover", || {
         let text = wait_for_explanation(&hive, old, &[], &["failover"]);
-        if seen_at.iter().any(|at| text.contains(at)) { Ok(text) } else { Err(text) }
+        let is_complete = seen.iter().any(|it| text.contains(&it.at) && text.contains(&it.why));
+        if is_complete { Ok(text) } else { Err(text) }
     });
     assert!(text.contains(&hive.redis_addr(new).to_string()), "{text}");
     wait_until_healthy(&hive, &[old]);

@@ -8,7 +8,7 @@ use hive_status::problem::Code;
 use hive_test_support::dns::DnsFault;
 use hive_test_support::files::repo_root;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
-use hive_test_support::snapshots::has_words;
+use hive_test_support::snapshots::{assert_text, has_words};
 use hive_test_support::wait;
 
 use crate::helpers::commands::{run_cli, secret_flag, wait_for_explanation};
@@ -126,7 +126,10 @@ fn after_a_total_outage_two_volumes_start_by_themselves_and_the_third_follows() 
     assert!(restarted_at.elapsed() >= WAIT_FOR_MEMBERS, "{:?}", restarted_at.elapsed());
     put_with_retry(&hive, present[0], "probe", "x");
     keys.extend(write_keys(&hive, present[0], "after", 20, 1));
-    wait_for_explanation(&hive, present[0], &[], &[&format!(" n{missing}.")]);
+    let name = format!(" n{missing}.");
+    let text = wait_for_explanation(&hive, present[0], &[], &[&name]);
+    let clause = text.split_inclusive([';', '.']).rfind(|it| it.ends_with(&name)).expect(&text);
+    assert_text("start_without_a_member", clause.replace(&name, " [member].").trim());
 
     // The hive must remember its start until it has seen the copy, not only the sidecar.
     hive.restart(missing, NodePart::Sidecar);

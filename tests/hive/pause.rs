@@ -6,6 +6,7 @@ use hive_local::nodes::NodePart;
 use hive_status::ReportedRole;
 use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, put_with_retry, write_keys};
+use hive_test_support::snapshots::has_words;
 use hive_test_support::wait;
 use hive_test_support::writer::{Writer, WriterGroup};
 
@@ -40,8 +41,13 @@ fn no_node_takes_over_from_a_dead_leader_in_a_pause() {
     let after = hive.wait_until_stable();
     wait_for_pause(&mut hive, false);
     assert_ne!(after.master, before.master);
-    for host in others {
-        wait_for_explanation(&hive, host, &[], &["Ada ", "Bob ", " 127.0.0.1 "]);
+    for (asked, request, name) in [(others[0], "pause", "Ada"), (others[1], "resume", "Bob")] {
+        let journal = read_status(&hive, asked).transitions;
+        let reason = &journal.iter().find(|it| it.request == request).expect(request).reason;
+        assert!(has_words(reason, &[name, "127.0.0.1"]), "{reason}");
+        for host in others {
+            wait_for_explanation(&hive, host, &[], &[reason]);
+        }
     }
     put_with_retry(&hive, others[0], "again", "written");
     assert_all_have_keys(&mut hive, after.leader, &keys);

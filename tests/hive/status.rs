@@ -231,7 +231,7 @@ fn a_switchover_warns_of_a_lost_user_and_clients_of_all_nodes_are_listed() {
     wait_until_leader_has_heard_all(&mut hive);
     query_redis::<()>(&hive, before.master, "ACL SETUSER bob on nopass +get");
     let text = assert_succeeds(cli_command(&hive, follower, &["switchover"]));
-    assert!(has_words(&text, &["bob"]), "{text}");
+    assert!(has_words(&text, &["warning", "bob"]), "{text}");
 }
 
 /// Every node names the old and the new master, the kind of change, its duration and what was lost.
