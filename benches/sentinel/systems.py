@@ -82,10 +82,6 @@ class System(Hive):
     def wait_until_healthy(self) -> None:
         wait_until("all are healthy", lambda: self.is_replicating(self.pods) and all(map(self.is_ready, self.pods)))
 
-    def stop(self, pod: Pod) -> None:
-        """Sends SIGTERM as the system's deployment would, and waits until the pod has ended."""
-        pod.stop()
-
 
 class HiveWithQuorum(System):
     title = "redis-hive --quorum 2"

@@ -53,6 +53,16 @@ class Network:
             add_host(ip := next(self.free_addresses), "pods")
         return ip
 
+    def add_client_address(self) -> str:
+        """Returns a new address from which this process can connect, like another pod of the application."""
+        with self.lock:
+            shell(f"ip address add {(ip := next(self.free_addresses))}/16 dev pods")
+        return ip
+
+    def limit_rate(self, ip: str, megabytes_per_second: int) -> None:
+        """Slows down what a pod receives."""
+        shell(f"tc qdisc replace dev {ip} root tbf rate {megabytes_per_second}mbps burst 1m latency 50ms")
+
     def set_plugged(self, ip: str, is_plugged: bool) -> None:
         """A pod that is unplugged from the switch reaches only itself, and no connection is reset."""
         shell(f"ip link set {ip} {'master pods' if is_plugged else 'nomaster'}")

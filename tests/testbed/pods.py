@@ -10,6 +10,7 @@ import time
 import urllib.request
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
 from pathlib import Path
 from typing import Self
 
@@ -43,13 +44,13 @@ class Pod:
         # Whether Kubernetes takes the pod for ready, and whether it has failed in fact.
         self.is_ready = self.has_failed = False
 
-    def get(self, path: str) -> str | None:
+    def get(self, path: str, timeout: float = 5) -> str | None:
         """The body of a successful response of the sidecar."""
         request = urllib.request.Request(f"http://{self.ip}:6391{path}", headers={"Authorization": f"Bearer {SECRET}"})
         try:
-            with urllib.request.urlopen(request, timeout=5) as response:
+            with urllib.request.urlopen(request, timeout=timeout) as response:
                 return response.read().decode()
-        except OSError:
+        except (OSError, HTTPException):
             return None
 
     def status(self) -> dict:
@@ -203,15 +204,23 @@ class Pods:
 
     def replace_in_turn(self, stateful_set: str) -> None:
         for pod in (pod for pod in reversed(self.pods) if pod.name.startswith(f"{stateful_set}-")):
-            self.mark_unready(pod)
-            pod.stop()
-            network().drop_packets(pod.ip)
-            time.sleep(ENDPOINT_DELAY)
-            pod.ip = ""
-            self.publish()
-            time.sleep(START_DELAY)
-            self.start(pod)
+            self.replace(pod)
             time.sleep(READINESS_DELAY)
+
+    def stop(self, pod: Pod) -> None:
+        """Sends SIGTERM as the deployment would, and waits until the pod has ended."""
+        pod.stop()
+
+    def replace(self, pod: Pod) -> None:
+        """Deletes a pod, and waits until its successor is ready."""
+        self.mark_unready(pod)
+        self.stop(pod)
+        network().drop_packets(pod.ip)
+        time.sleep(ENDPOINT_DELAY)
+        pod.ip = ""
+        self.publish()
+        time.sleep(START_DELAY)
+        self.start(pod)
 
     def killed_master(self) -> None:
         """Redis and its sidecar die, and the kubelet starts them again in the same pod."""

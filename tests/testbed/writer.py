@@ -85,11 +85,11 @@ class Writer:
                     self.keys.append(key)
             time.sleep(self.interval)
 
-    def wait_for_writes(self, count: int = 2) -> None:
+    def wait_for_writes(self, count: int = 2, timeout: float = TIMEOUT) -> None:
         """Waits for new writes of every thread. The first of them may have been sent before this call."""
         for _ in range(count):
             now = time.monotonic()
-            wait_until(f"{self.prefix} is written", lambda: min(self.last_writes) > now, interval=self.interval)
+            wait_until(f"{self.prefix} is written", lambda: min(self.last_writes) > now, timeout, self.interval)
 
     def report(self) -> Report:
         """What has happened since the last report."""
