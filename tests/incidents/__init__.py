@@ -1,0 +1,1 @@
+"""Incidents that clients cause. The job and the bench `incidents` both run them."""
