@@ -30,6 +30,8 @@ x-redis: &redis
   entrypoint: [/bin/sh, /etc/redis-hive/start-redis.sh]
   environment:
     REDIS_PASSWORD_FILE: /run/secrets/redis-password
+    # Change it together with mem_limit: the limit for the buffers of clients is derived from it.
+    HIVE_REDIS_MEMORY_LIMIT: &redis-memory 1GiB
   secrets: [redis-password]
   mem_limit: 1g
   volumes:
@@ -47,8 +49,7 @@ x-hive: &hive
     HIVE_NAME: ${HIVE_NAME:-}
     HIVE_REDIS_PASSWORD_FILE: /run/secrets/redis-password
     HIVE_SECRET_FILE: /run/secrets/hive-secret
-    # The mem_limit of Redis.
-    HIVE_REDIS_MEMORY_LIMIT: 1GiB
+    HIVE_REDIS_MEMORY_LIMIT: *redis-memory
   secrets: [redis-password, hive-secret]
   mem_limit: 256m
   # Nearly always unused: it keeps the last copy alive while a big one is being copied.

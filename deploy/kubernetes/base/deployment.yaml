@@ -70,6 +70,13 @@ spec:
           env:
             - name: REDIS_PASSWORD_FILE
               value: /etc/redis-hive-secrets/redis-password
+            # The start script derives the limit for the buffers of clients from it.
+            - name: HIVE_REDIS_MEMORY_LIMIT
+              valueFrom:
+                resourceFieldRef:
+                  containerName: redis
+                  divisor: "0"
+                  resource: limits.memory
           ports:
             - name: tcp-redis
               containerPort: 6379

@@ -177,11 +177,21 @@ fn the_settings_cause_no_warning() {
         for (service, part) in services(&file) {
             let mut settings = service_env(part);
             settings.retain(|name, _| name.starts_with("HIVE_"));
-            if !settings.is_empty() {
+            if settings.contains_key("HIVE_SERVICE") {
                 checked_count += 1;
                 assert_eq!(env_violations(&settings), [""; 0], "{name}: {service}");
             }
         }
         assert_eq!(checked_count, sidecar_count, "{name}");
+    }
+}
+
+#[test]
+fn the_start_script_knows_the_memory_limit() {
+    let Some(file) = read_compose_file("compose.yaml") else { return };
+    for node in 1..=3 {
+        let redis = &file["services"][format!("redis-{node}")];
+        assert_eq!(redis["mem_limit"], "1g");
+        assert_eq!(redis["environment"]["HIVE_REDIS_MEMORY_LIMIT"], "1GiB");
     }
 }

@@ -2,6 +2,7 @@
 //! Programs that need a cluster, such as `kubectl`, are replaced by scripts.
 
 mod change_volumes;
+mod client_memory;
 mod cluster_node;
 mod compose_secrets;
 mod documented_commands;

@@ -32,7 +32,7 @@ pub(super) enum Mode {
     Cluster,
 }
 
-const MODES: [Mode; 2] = [Mode::Hive, Mode::Cluster];
+pub(super) const MODES: [Mode; 2] = [Mode::Hive, Mode::Cluster];
 
 /// What the script sees of a container: folders for settings, secrets and data, and few programs.
 pub(super) struct FakeContainer {
@@ -51,7 +51,7 @@ pub(super) struct FakeContainer {
 
 impl FakeContainer {
     /// `server` is the path of a server's binary, and the name under which the script finds it.
-    fn new(server: Option<(&Path, &str)>) -> FakeContainer {
+    pub fn new(server: Option<(&Path, &str)>) -> FakeContainer {
         let ip = unused_address().ip.to_string();
         let dir = temp_dir();
         for folder in ["bin", "conf", "data", "secrets"] {

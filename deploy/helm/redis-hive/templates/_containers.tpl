@@ -16,6 +16,7 @@
   {{- $env = append $env (dict "name" "HIVE_REDIS_USERNAME" "value" .) }}
   {{- end }}
   {{- end }}
+  {{- $env = concat $env (include "redis-hive.memoryLimitEnv" . | fromYamlArray) }}
   {{- if include "redis-hive.createsExporterUser" . }}
   {{- $env = append $env (dict "name" "REDIS_EXPORTER_LOGIN_FILE" "value" "/run/exporter/passwords.json") }}
   {{- end }}
@@ -23,10 +24,8 @@
   {{- $env = append $env (dict "name" "HIVE_PERSISTENCE" "value" "aof") }}
   {{- $env = append $env (dict "name" "REDIS_APPENDFSYNC" "value" .Values.persistence.appendfsync) }}
   {{- end }}
-  {{- with concat $env .Values.redis.extraEnv }}
   env:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- concat $env .Values.redis.extraEnv | toYaml | nindent 4 }}
   ports:
     - name: tcp-redis
       containerPort: 6379
@@ -131,13 +130,7 @@
     - name: HIVE_REDIS_PASSWORD_FILE
       value: /etc/redis-hive-secrets/redis-password
     {{- end }}
-    # What Redis can have, which it does not know itself: for a word in time.
-    - name: HIVE_REDIS_MEMORY_LIMIT
-      valueFrom:
-        resourceFieldRef:
-          containerName: redis
-          divisor: "0"
-          resource: limits.memory
+    {{- include "redis-hive.memoryLimitEnv" . | nindent 4 }}
     {{- range $flag := list "rescue-dir" "rescue-max-bytes" }}
     {{- with get $values.hive.settings $flag }}
     - name: {{ include "redis-hive.variable" $flag }}

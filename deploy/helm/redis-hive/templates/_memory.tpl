@@ -39,6 +39,17 @@
 {{- end -}}
 {{- end -}}
 
+{{/* Redis does not know the limit of its container. The start script derives the limit for the buffers of clients from it,
+and the sidecar warns when memory runs low. */}}
+{{- define "redis-hive.memoryLimitEnv" -}}
+- name: HIVE_REDIS_MEMORY_LIMIT
+  valueFrom:
+    resourceFieldRef:
+      containerName: redis
+      divisor: "0"
+      resource: limits.memory
+{{- end -}}
+
 {{/* There is room for the data; on the disk also for the file of what a replica receives. */}}
 {{- define "redis-hive.checks.memory" -}}
 {{- $resources := .Values.redis.resources -}}

@@ -9,6 +9,8 @@
 #                      before what follows here, so that they cannot undo it. `dir` and `logfile` have no effect
 # REDIS_PASSWORD_FILE  passwords, one a line: the first is used, all are accepted; empty: none is asked for
 # HIVE_REDIS_USERNAME  the ACL user as which the sidecar logs in, made here; empty or default: the default one
+# HIVE_REDIS_MEMORY_LIMIT  the memory limit of this container, such as 1073741824 or 1GiB, from which the limit for the
+#                      buffers of clients is derived; empty or 0: clients have no limit
 # REDIS_DATA           the working directory of Redis
 # REDIS_APPENDFSYNC    everysec or always; always in the settings wins. In a cluster it keeps the data and the node's ID
 #                      in REDIS_DATA, and empty starts a new, empty node. Empty in a hive: as in the settings, else everysec
@@ -70,7 +72,7 @@ is_cluster() { [ -n "${HIVE_SHARD+set}" ]; }
 fail_hive() { if is_cluster; then warn "$1"; else fail "$1"; fi; }
 
 # A file of variables that was saved on Windows leaves a carriage return at the end of each value.
-for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
+for name in REDIS_CONF_DIR REDIS_PASSWORD_FILE HIVE_REDIS_USERNAME HIVE_REDIS_MEMORY_LIMIT REDIS_EXPORTER_LOGIN_FILE REDIS_DATA \
     HIVE_PERSISTENCE REDIS_APPENDFSYNC REDIS_MODULES ${HIVE_SHARD+HIVE_NAME HIVE_SHARD HIVE_SHARDS HIVE_SHARDS_FILE \
     HIVE_ADVERTISE POD_IP HIVE_POD_NAME HIVE_SIDE_PORT HIVE_REDIS_TLS HIVE_REDIS_CA HIVE_REDIS_CERT HIVE_REDIS_KEY \
     HIVE_ANNOUNCE_HOSTNAME REDIS_ANNOUNCE_PORT REDIS_PORT REDIS_SERVER REDIS_RESTORE_FROM}; do
@@ -289,9 +291,13 @@ find_setting() { # NAME
 # Sets `bytes` to a size of the settings, 0 if it is not set. Fails for a spelling that is left to Redis to judge.
 find_size() { # NAME
     bytes=0
-    find_setting "$1" || return 0
-    number=${value%%[!0-9]*}
-    case $number:${value#"$number"} in
+    ! find_setting "$1" || parse_size "$value"
+}
+
+# Sets `bytes` to a size in the units of Redis.
+parse_size() { # SIZE, in small letters
+    number=${1%%[!0-9]*}
+    case $number:${1#"$number"} in
     :* | 0?*:*) return 1 ;;
     *: | *:b) bytes=$number ;;
     *:k) bytes=$((number * 1000)) ;;
@@ -307,13 +313,37 @@ find_size() { # NAME
 # With the 1 MB that Redis keeps by default, a link that breaks during a burst of writes needs a full sync. The backlog
 # counts toward maxmemory, so that grows by as much: the data keeps its room.
 backlog_settings() {
-    ! find_setting repl-backlog-size && find_size maxmemory || return 0
-    backlog=$((bytes == 0 ? 16 * mib : bytes > 4096 * mib ? 256 * mib : bytes / 16))
+    ! find_setting repl-backlog-size || return 0
+    backlog=$((maxmemory == 0 ? 16 * mib : maxmemory > 4096 * mib ? 256 * mib : maxmemory / 16))
     [ "$backlog" -gt "$mib" ] || return 0
     echo "repl-backlog-size $backlog"
-    [ "$bytes" -gt 0 ] || return 0
+    [ "$maxmemory" -gt 0 ] || return 0
     warn "repl-backlog-size is not set: it becomes $backlog bytes, which are added to maxmemory"
-    echo "maxmemory $((bytes + backlog))"
+    maxmemory=$((maxmemory + backlog))
+    echo "maxmemory $maxmemory"
+}
+
+# Unless Redis disconnects clients whose buffers grow, they take it past the limit of its container, and then follow each
+# failover to the next server. Redis checks maxmemory-clients only between commands, so the reply that it is building needs
+# a limit of its own. Each of the two gets half of the room above maxmemory.
+client_settings() {
+    # The variable has the units of the sidecar, whose MB and MiB are m and mb for Redis.
+    limit=$(printf '%s' "${HIVE_REDIS_MEMORY_LIMIT:-0}" | tr '[:upper:]' '[:lower:]' | sed -e 's/ //g' -e 's/b$//' -e 's/i$/b/')
+    [ "$limit" != 0 ] && has_client_eviction && ! find_setting maxmemory-clients || return 0
+    if ! parse_size "$limit" || [ "$bytes" -le "$maxmemory" ]; then
+        warn "the buffers of clients have no limit, because HIVE_REDIS_MEMORY_LIMIT is '$HIVE_REDIS_MEMORY_LIMIT': give the memory limit of this container as a whole number above maxmemory, such as 1536MiB"
+        return 0
+    fi
+    share=$((maxmemory == 0 ? bytes / 4 : (bytes - maxmemory) / 2))
+    # A maxmemory close to the limit must not disconnect ordinary clients.
+    share=$((share < bytes / 8 ? bytes / 8 : share))
+    echo "maxmemory-clients $share"
+    own_limit=$(each_conf lines_in | tr '[:upper:]' '[:lower:]' | sed -n '/^[[:blank:]]*client-output-buffer-limit.*normal/p')
+    [ -n "$own_limit" ] || echo "client-output-buffer-limit normal $share 0 0"
+}
+
+has_client_eviction() {
+    case $("$program" --version </dev/null) in *' v='[1-6].*) return 1 ;; esac
 }
 
 # Whether Redis would listen for its own machine alone, as the redis.conf of Debian and of Redis has it.
@@ -934,13 +964,17 @@ own_settings() {
     if is_cluster; then cluster_users; elif [ -n "$password_file" ]; then hive_users; fi
     # An included file may set the sizes, or load the modules, and Redis ends if it loads one twice.
     ! find_setting include || return 0
-    backlog_settings
+    if find_size maxmemory; then
+        maxmemory=$bytes
+        backlog_settings
+        client_settings
+    fi
     modules
 }
 
 report_overridden() {
     overridden=$(printf '%s\n' "$own" | tr -d '"' | tr '[:upper:]' '[:lower:]' | while read -r name first _; do
-        case $name in user | loadmodule | maxmemory) continue ;; esac
+        case $name in user | loadmodule | maxmemory | client-output-buffer-limit) continue ;; esac
         ! find_setting "$name" || [ "$value" = "$first" ] || printf ', %s' "$name"
     done)
     [ -z "$overridden" ] || warn "these settings of $conf_dir are overridden: ${overridden#, }. See docs/reference/redis.md#the-start-script"

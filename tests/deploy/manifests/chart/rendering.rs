@@ -134,7 +134,7 @@ const VALUE_EFFECTS: &[ValueEffect] = &[
     ("auth: {enabled: false}", KUBE_VERSION, &[
         (DATA_POD_SPEC, "/volumes/[redis-secrets]", "null"),
         (DATA_POD_SPEC, "/volumes/[hive-secrets]", "null"),
-        (DATA_POD_SPEC, "/initContainers/[redis]/env", "null"),
+        (DATA_POD_SPEC, "/initContainers/[redis]/env/[REDIS_PASSWORD_FILE]", "null"),
         (DATA_POD_SPEC, "/containers/[hive]/env/[HIVE_REDIS_PASSWORD_FILE]", "null"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SECRET_FILE", "null"),
     ]),

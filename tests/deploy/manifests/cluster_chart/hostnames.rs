@@ -21,8 +21,8 @@ fn variable(set: &Value, ordinal: u16, container_name: &str, name: &str) -> Opti
         let value = match entry["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
             Some("metadata.name") => format!("{}-{ordinal}", expect_str(&set["metadata"]["name"])),
             Some("metadata.labels['apps.kubernetes.io/pod-index']") => ordinal.to_string(),
-            Some(_) => continue,
-            None => known.iter().fold(expect_str(&entry["value"]).to_owned(), |text, it| {
+            _ if entry["value"].is_null() => continue,
+            _ => known.iter().fold(expect_str(&entry["value"]).to_owned(), |text, it| {
                 text.replace(&format!("$({})", it.0), &it.1)
             }),
         };

@@ -54,7 +54,7 @@ pub const POD_RULES: &[Rule] = &[
     // Probes, and the order of starting and stopping.
     Rule { scope: Pod, pointer: "/terminationGracePeriodSeconds", expect: Equals("600"), bad_value: "30", reason: "the last copy must survive until another node has synced" },
     Rule { scope: Pod, pointer: "", expect: Satisfies(redis_stops_last), bad_value: r#"{"containers": [{"name": "redis"}]}"#, reason: "the sidecar needs its Redis for the switchover" },
-    Rule { scope: Pod, pointer: "", expect: Satisfies(sidecar_knows_the_limit_of_redis), bad_value: r#"{"containers": [{"name": "redis"}, {"name": "sidecar"}]}"#, reason: "Redis reports the machine's memory, not its limit" },
+    Rule { scope: Pod, pointer: "", expect: Satisfies(containers_know_the_limit_of_redis), bad_value: r#"{"containers": [{"name": "redis"}, {"name": "sidecar"}]}"#, reason: "Redis reports the machine's memory, not its limit" },
     Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(is_tcp_probe), bad_value: r#"{"exec": {"command": ["redis-cli", "ping"]}}"#, reason: "Redis refuses PING until the sidecar, which starts later, has synced it" },
     Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe", expect: Satisfies(outlasts_the_grace_period), bad_value: r#"{"periodSeconds": 1, "failureThreshold": 60}"#, reason: "a pod that was deleted by force may hold the lock of the volume that long" },
     Rule { scope: REDIS_CONTAINER, pointer: "/startupProbe/terminationGracePeriodSeconds", expect: Equals("5"), bad_value: "null", reason: "a Redis that has not started has nothing to save" },
@@ -191,17 +191,20 @@ fn redis_stops_last(pod: &Value) -> bool {
     native && waits
 }
 
-/// Whether the sidecar gets the memory limit of the Redis container, if the pod has one.
-fn sidecar_knows_the_limit_of_redis(pod: &Value) -> bool {
+/// Whether the sidecar and the start script get the memory limit of Redis, if the pod has a Redis.
+fn containers_know_the_limit_of_redis(pod: &Value) -> bool {
     let all = || ["initContainers", "containers"].into_iter().flat_map(|key| as_slice(&pod[key]));
-    let sidecar = all().filter(|container| container["name"] == "hive");
-    let has_limit = sidecar.flat_map(|sidecar| as_slice(&sidecar["env"])).any(|variable| {
-        let source = &variable["valueFrom"]["resourceFieldRef"];
-        variable["name"] == "HIVE_REDIS_MEMORY_LIMIT"
-            && (&source["containerName"], &source["resource"])
-                == (&"redis".into(), &"limits.memory".into())
-    });
-    has_limit || !all().any(|container| container["name"] == "redis")
+    let has_limit = |name: &str| {
+        let containers = all().filter(|container| container["name"] == name);
+        containers.flat_map(|container| as_slice(&container["env"])).any(|variable| {
+            let source = &variable["valueFrom"]["resourceFieldRef"];
+            variable["name"] == "HIVE_REDIS_MEMORY_LIMIT"
+                && (&source["containerName"], &source["resource"])
+                    == (&"redis".into(), &"limits.memory".into())
+        })
+    };
+    (has_limit("hive") && has_limit("redis"))
+        || !all().any(|container| container["name"] == "redis")
 }
 
 /// Whether the probe fails five minutes after the last reply at the earliest.
