@@ -91,6 +91,7 @@ class HiveWithQuorum(System):
 class Sentinel(System):
     title = "Sentinel"
     way = "sentinels"
+    down_after_ms = 1000
 
     def redis_args(self, pod: Pod) -> list[str]:
         # Like the usual entry points of images, a restarted Redis asks the Sentinels for the master.
@@ -105,7 +106,7 @@ class Sentinel(System):
                 f"port {self.SENTINEL_PORT}\nbind 0.0.0.0\nprotected-mode no\ndir {pod.data}\n"
                 f"sentinel announce-ip {pod.ip}\n"
                 f"sentinel monitor mymaster {self.pods[0].ip} {PORT} 2\n"
-                "sentinel down-after-milliseconds mymaster 1000\n"
+                f"sentinel down-after-milliseconds mymaster {self.down_after_ms}\n"
             )
         pod.sidecar = self.start_container(pod, "sentinel", self.server, str(config), "--sentinel")
 

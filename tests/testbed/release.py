@@ -119,10 +119,14 @@ class Release(Pods):
                 self.deaths[container].append(pod)
                 self.log(f"{pod.name}: {container} has ended with {code}, back-off {delay} s")
             deleted.wait(RELIST_PERIOD + delay)
+            self.before_restart(pod)
             with self.lock:
                 if deleted.is_set():
                     return
                 (self.start_redis if container == "redis" else self.start_sidecar)(pod)
+
+    def before_restart(self, pod: Pod) -> None:
+        """Another system than ours may have an entry point that waits."""
 
     def passes(self, pod: Pod, container: str, probe: dict) -> bool:
         if "httpGet" in probe:
