@@ -5,9 +5,9 @@ restarts of the hive's chart, and the same replication backlog. `sentinel-tuned`
 that the hive's start script adds, and its killed master does not return empty before Sentinel has replaced it.
 Sentinel waits as long for a silent master as a sidecar waits for its Redis.
 
-The write outage is the longest time between two acknowledgements of one small writer, and the recovery is the part
-of its wait after the last of the other clients has got its answer or given up. The bench measures the harm, and leaves
-the checks of `status` to the job `incidents`. It has only the incidents that end without an operator.
+An outage is the time between two acknowledgements of one small writer, and "all outages" adds up those above a second.
+The recovery is that writer's wait after the last of the other clients has got its answer or given up. The bench has
+only the incidents that end without an operator, and leaves the checks of `status` to the job `incidents`.
 """
 
 import argparse
@@ -95,12 +95,15 @@ class Measurement(Trial):
 
 
 def print_table(results: dict[tuple[str, str, str], list[Outcome]]) -> None:
-    print("\n| incident | server | system | write outage, ms | recovery, ms | servers killed | failovers "
-          "| writes lost | data set wiped |\n|---|---|---|---:|---:|---:|---:|---:|---:|")  # fmt: skip
+    print("\n| incident | server | system | longest outage, ms | all outages, ms | recovery, ms | servers killed "
+          "| failovers | writes lost | data set wiped |\n|---|---|---|---:|---:|---:|---:|---:|---:|---:|")  # fmt: skip
     for (incident, server, system), outcomes in results.items():
         rounds = [it for it in outcomes if it.is_complete]
-        samples = [(it.outage * 1e3, it.recovery * 1e3, it.deaths, it.failovers, it.lost_writes) for it in rounds]
-        cells = [format_spread([sample[column] for sample in samples]) for column in range(5)]
+        samples = [
+            (it.outage * 1e3, it.total_outage * 1e3, it.recovery * 1e3, it.deaths, it.failovers, it.lost_writes)
+            for it in rounds
+        ]
+        cells = [format_spread([sample[column] for sample in samples]) for column in range(6)]
         title = SENTINELS[system].title if system in SENTINELS else f"redis-hive, {system}"
         wiped = f"{sum(it.is_erased for it in rounds)} of {len(rounds)}"
         print(f"| {INCIDENTS[incident].happen.__doc__} | {server} | {title} | {' | '.join(cells)} | {wiped} |")

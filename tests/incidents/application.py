@@ -28,9 +28,11 @@ RETRIES = 3
 # Longer than the longest back-off of the kubelet in any incident.
 PATIENCE = 3 * TIMEOUT
 Command = tuple[str | bytes | int, ...]
-# After these errors a library looks for the master again. It passes other errors on to the application.
+# After these errors a library looks for the master again.
 RETRIED = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError, redis.exceptions.AskError,
            redis.exceptions.ClusterDownError)  # fmt: skip
+# A durable hive answers with these where another system breaks the connection, and the manual advises a retry.
+RETRIED_REPLIES = ("UNCONFIRMED", "NOREPLICAS")
 
 
 @dataclass
@@ -79,29 +81,29 @@ class Client:
             self.connection.disconnect()
             raise
 
-    def call(self, *command: str | bytes | int) -> Any:
+    def call(self, *command: str | bytes | int, retries: int = RETRIES) -> Any:
         """As in ioredis and Lettuce, a request waits for the next connection, so that every retry reaches a server."""
-        for retry in range(RETRIES + 1):
+        for retry in range(retries + 1):
             wait_until("a client connects", self.can_connect, PATIENCE, interval=0.1)
             try:
                 return self.call_once(*command)
-            except RETRIED:
-                if retry == RETRIES:
+            except redis.RedisError as error:
+                if retry == retries or not (isinstance(error, RETRIED) or str(error).startswith(RETRIED_REPLIES)):
                     raise
             time.sleep(0.1 * 2**retry)
 
 
-def request(endpoint: Endpoint, command: Command, clients: int = 1) -> Counter[str]:
-    """All clients send the command at the same moment. Returns how many got `ok`, and how many each kind of error."""
+def request(endpoint: Endpoint, command: Command, clients: int = 1, retries: int = RETRIES) -> Counter[str]:
+    """All clients send the command at the same moment. Returns how many got `ok`, and how many each error."""
     connected = Barrier(clients)
 
     def send(client: Client) -> str:
         client.can_connect()
         connected.wait()
         try:
-            client.call(*command)
+            client.call(*command, retries=retries)
         except redis.RedisError as error:
-            return type(error).__name__
+            return f"{type(error).__name__}: {error}"
         return "ok"
 
     with ThreadPoolExecutor(clients) as executor:
@@ -132,9 +134,9 @@ def leak_connections(endpoint: Endpoint, source: str) -> None:
 class Load:
     """Runs a function during a `with` block. It gets its own process, so that it does not delay writer and probes."""
 
-    def __init__(self, function: Callable[..., object], *arguments: object) -> None:
+    def __init__(self, function: Callable[..., object], *arguments: object, **options: object) -> None:
         self.pool = multiprocessing.get_context("spawn").Pool(1)
-        self.task = self.pool.apply_async(function, arguments)
+        self.task = self.pool.apply_async(function, arguments, options)
 
     def __enter__(self) -> Self:
         return self

@@ -58,7 +58,7 @@ def large_reads(trial: Trial) -> None:
     for first in range(0, 20_000, 1000):
         trial.call("HSET", KEY, *(word for field in range(first, first + 1000) for word in (field, VALUE[:1000])))
     trial.wait_for_replicas()
-    trial.endure(request, ("HGETALL", KEY), 60)
+    trial.endure(request, ("HGETALL", KEY), clients=60)
     trial.expect("client-memory")
     trial.check(len(trial.call("HGETALL", KEY)) == 40_000, "a single client can read the hash")
 
@@ -80,7 +80,8 @@ def slow_read(trial: Trial) -> None:
 def long_script(trial: Trial) -> None:
     """a script writes, and runs for 75 s"""
     # The replicas give up after 60 s (repl-timeout), and their attempts to reconnect get BUSY.
-    trial.check(trial.endure(request, busy_script(75))["ok"], "the script is answered")
+    trial.endure(request, busy_script(75), retries=0)
+    trial.check(trial.call("GET", KEY) == b"1", "the write of the script is kept")
     trial.expect("redis-busy")
     trial.check("resync-fails" not in trial.reported, "BUSY is not taken for a failed sync")
 
@@ -130,7 +131,7 @@ def writes_outrun_full_sync(trial: Trial) -> None:
     replica = trial.replica()
     trial.release.route_only_to(trial.release.master())
     network().limit_rate(replica.ip, 25)
-    with trial.load(repeat, ("SET", KEY, MEGABYTE), 10**6, 20):
+    with trial.load(repeat, ("SET", KEY, MEGABYTE), times=10**6, per_second=20):
         replica.redis.kill()
         trial.expect("sync-buffer-limit", 2 * TIMEOUT)
     trial.check(trial.release.deaths["redis"] == [replica], "no other Redis dies")
@@ -194,7 +195,7 @@ def all_servers_lost(trial: Trial) -> None:
 @incident("durable cluster", "memory-full", mebibytes=400)
 def growing_queue(trial: Trial) -> None:
     """a queue without a consumer fills `maxmemory`"""
-    with trial.load(repeat, ("RPUSH", KEY, *[VALUE] * 25), 10**6, 200):
+    with trial.load(repeat, ("RPUSH", KEY, *[VALUE] * 25), times=10**6, per_second=200):
         wait_until("writes are refused", lambda: any("OutOfMemory" in error for error in list(trial.writer.errors)))
         trial.expect("memory-full")
     trial.call("UNLINK", KEY)
@@ -205,7 +206,7 @@ def growing_queue(trial: Trial) -> None:
 def stalled_subscribers(trial: Trial) -> None:
     """60 subscribers stop reading"""
     send_without_reading(trial, [("SUBSCRIBE", KEY)], clients=60)
-    trial.endure(repeat, ("PUBLISH", KEY, VALUE), 7000, 1000)
+    trial.endure(repeat, ("PUBLISH", KEY, VALUE), times=7000, per_second=1000)
     trial.expect("client-memory")
 
 
@@ -213,14 +214,14 @@ def stalled_subscribers(trial: Trial) -> None:
 def forgotten_monitor(trial: Trial) -> None:
     """nobody reads the output of a `MONITOR`"""
     send_without_reading(trial, [("MONITOR",)])
-    trial.endure(repeat, ("EXISTS", KEY + "x" * 100_000), 8000, 1000)
+    trial.endure(repeat, ("EXISTS", KEY + "x" * 100_000), times=8000, per_second=1000)
     trial.expect("client-memory")
 
 
 @incident("durable durable-shared cluster", "client-memory", mebibytes=400)
 def large_writes(trial: Trial) -> None:
     """60 clients write a value of 20 MB"""
-    if trial.endure(request, ("SET", KEY, MEGABYTE * 20), 60)["ok"] < 60:
+    if trial.endure(request, ("SET", KEY, MEGABYTE * 20), clients=60)["ok"] < 60:
         trial.expect("client-memory")
 
 

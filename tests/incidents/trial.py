@@ -54,8 +54,9 @@ class Incident:
 
 @dataclass
 class Outcome:
-    # Seconds: the longest wait of the writer, and its wait after the end of the load.
+    # Seconds: the longest wait of the writer, the sum of its waits above a second, and its wait after the load.
     outage: float = 0
+    total_outage: float = 0
     recovery: float = 0
     deaths: int = 0
     failovers: int = 0
@@ -67,10 +68,12 @@ class Outcome:
     failures: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
+        if not self.is_complete:
+            return "not finished"
         return (
-            f"outage {self.outage:.1f} s, recovery {self.recovery:.1f} s, {self.deaths} deaths, {self.failovers} "
-            f"failovers, {self.lost_writes} writes lost, data {'ERASED' if self.is_erased else 'kept'}, "
-            f"MiB {self.peak_mebibytes}" if self.is_complete else "not finished"
+            f"outage {self.outage:.1f} s (in all {self.total_outage:.1f} s), recovery {self.recovery:.1f} s, "
+            f"{self.deaths} deaths, {self.failovers} failovers, {self.lost_writes} writes lost, "
+            f"data {'ERASED' if self.is_erased else 'kept'}, peak MiB {self.peak_mebibytes}"
         )
 
 
@@ -97,13 +100,13 @@ class Trial:
     def call(self, *command: str | bytes | int) -> Any:
         return Client(self.endpoint()).call(*command)
 
-    def load(self, function: Callable[..., object], *arguments: object) -> Load:
+    def load(self, function: Callable[..., object], *arguments: object, **options: object) -> Load:
         self.release.log(f"load: {function.__name__}")
-        return Load(function, self.endpoint(), *arguments)
+        return Load(function, self.endpoint(), *arguments, **options)
 
-    def endure(self, function: Callable[..., object], *arguments: object) -> Any:
+    def endure(self, function: Callable[..., object], *arguments: object, **options: object) -> Any:
         """Runs a load to its end, and waits until writes work again."""
-        with self.load(function, *arguments) as load:
+        with self.load(function, *arguments, **options) as load:
             self.release.log(f"the load has ended: {(result := load.result())}")
         self.wait_for_writes()
         return result
@@ -188,7 +191,13 @@ class Trial:
     def measure(self) -> None:
         outcome, promotions = self.outcome, self.promotions()
         client = Client(self.endpoint(), WRITER_TIMEOUT)
-        self.writer = Writer(f"{TAG}writer", lambda key: client.call_once("SET", key, 1))
+
+        def write(key: str) -> None:
+            client.call_once("SET", key, 1)
+            if (wait := time.monotonic() - self.writer.last_writes[0]) > 1:
+                outcome.total_outage += wait
+
+        self.writer = Writer(f"{TAG}writer", write)
         watchers = [Thread(target=self.watch_status, args=[pod]) for pod in self.release.pods]
         watchers.append(Thread(target=self.watch_memory))
         with self.writer:
