@@ -90,6 +90,7 @@ class Client:
             except redis.RedisError as error:
                 if retry == retries or not (isinstance(error, RETRIED) or str(error).startswith(RETRIED_REPLIES)):
                     raise
+            self.connection.disconnect()
             time.sleep(0.1 * 2**retry)
 
 

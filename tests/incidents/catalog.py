@@ -206,7 +206,7 @@ def growing_queue(trial: Trial) -> None:
 def stalled_subscribers(trial: Trial) -> None:
     """60 subscribers stop reading"""
     send_without_reading(trial, [("SUBSCRIBE", KEY)], clients=60)
-    trial.endure(repeat, ("PUBLISH", KEY, VALUE), times=7000, per_second=1000)
+    trial.endure(repeat, ("PUBLISH", KEY, MEGABYTE[:100_000]), times=500, per_second=50)
     trial.expect("client-memory")
 
 
