@@ -27,7 +27,7 @@ from testbed.pods import PASSWORD, Pod
 from testbed.release import HiveRelease, Release
 
 ON_THE_PAGE = ["large-reads", "slow-read", "long-script", "deadly-request"]
-OTHERS = ["stalled-subscribers", "forgotten-monitor", "large-writes", "large-deletion"]
+OTHERS = ["stalled-subscribers", "large-writes", "large-deletion"]
 
 
 @cache

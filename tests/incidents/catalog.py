@@ -2,6 +2,7 @@
 
 import math
 import os
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from threading import Thread
@@ -9,7 +10,7 @@ from typing import Any
 
 from redis import RedisError
 
-from incidents.application import TAG, VALUE, Client, Command, Endpoint, leak_connections, repeat, request
+from incidents.application import TAG, VALUE, Client, Command, Endpoint, Load, leak_connections, repeat, request
 from incidents.trial import Incident, Trial
 from testbed import TIMEOUT, wait_until
 from testbed.network import network
@@ -50,6 +51,10 @@ def send_without_reading(trial: Trial, commands: list[Command], clients: int = 1
         with suppress(RedisError):
             client.connection.send_packed_command(client.connection.pack_commands(commands))
     trial.stalled += stalled
+
+
+def wait_for_refused_writes(trial: Trial) -> None:
+    wait_until("writes are refused", lambda: any("OutOfMemory" in error for error in list(trial.writer.errors)))
 
 
 @incident("durable durable-shared available available-shared cluster", "client-memory", mebibytes=375)
@@ -125,16 +130,29 @@ def leaked_connections(trial: Trial) -> None:
     trial.wait_for_writes()
 
 
-@incident("durable", "sync-buffer-limit copy-ends", mebibytes=450, kills_redis=True)
+@incident("durable", "sync-buffer-limit copy-ends", mebibytes=450, kills_redis=True, max_failovers=math.inf)
 def writes_outrun_full_sync(trial: Trial) -> None:
     """clients write 20 MB/s while a replica syncs at 25 MB/s"""
-    replica = trial.replica()
-    trial.release.route_only_to(trial.release.master())
-    network().limit_rate(replica.ip, 25)
-    with trial.load(repeat, ("SET", KEY, MEGABYTE), times=10**6, per_second=20):
+
+    def sync_under_load() -> Load:
+        replica = trial.replica()
+        # Through the replica's proxy, the writes would pass the slow link too.
+        trial.release.route_only_to(trial.release.master())
+        network().limit_rate(replica.ip, 25)
         replica.redis.kill()
+        return trial.load(repeat, ("SET", KEY, MEGABYTE), times=10**6, per_second=20)
+
+    with sync_under_load():
         trial.expect("sync-buffer-limit", 2 * TIMEOUT)
-    trial.check(trial.release.deaths["redis"] == [replica], "no other Redis dies")
+    # The advice is to pause the writers, and then to raise the memory for the next full sync.
+    trial.wait_for_replicas()
+    trial.check(trial.promotions() == 1, "the master stays")
+    trial.release.route_only_to(None)
+    trial.follow("sync-buffer-limit", " upgrade ")
+    trial.release.wait_until_updated(*trial.release.pods)
+    with sync_under_load():
+        trial.wait_for_replicas()
+    trial.check(len(trial.release.deaths["redis"]) == 2, "no other Redis dies")
 
 
 @incident("persistent", "disk-slow", max_failovers=1)
@@ -152,7 +170,7 @@ def slow_disk(trial: Trial) -> None:
     strace.terminate()
 
 
-@incident("durable available cluster", "masters-die redis-restarts redis-busy cluster-data-lost", mebibytes=400,
+@incident("durable available cluster", "masters-die redis-restarts redis-busy", mebibytes=400,
           kills_redis=True, max_failovers=math.inf, may_erase=("available", "cluster"))  # fmt: skip
 def deadly_request(trial: Trial) -> None:
     """a script allocates without end"""
@@ -175,28 +193,41 @@ def too_little_memory(trial: Trial) -> None:
 
     for _ in range(3):
         trial.check(not runs_report(), "the report kills its Redis")
-    trial.check(replica.name in trial.advice("redis-restarts", "kubectl"), "the advice looks at the killed pod")
-    trial.follow("redis-restarts", "helm upgrade")
+    trial.advice("redis-restarts", "lastState.terminated.reason")
+    trial.check(replica.name in trial.advice("redis-restarts", "delete pod"), "the advice names the killed pod")
+    # The kubelet now waits for 20 s, so the upgrade begins while the pod is down.
+    trial.follow("redis-restarts", " upgrade ")
+    trial.follow("redis-restarts", "delete pod")
+    trial.release.wait_until_updated(*trial.release.pods)
     trial.check(runs_report(), "the report works with more memory")
 
 
-@incident("durable available cluster", "cluster-data-lost", kills_redis=True, max_failovers=math.inf,
+@incident("durable available cluster", kills_redis=True, max_failovers=math.inf,
           may_erase=("durable", "available", "cluster"))  # fmt: skip
 def all_servers_lost(trial: Trial) -> None:
     """all Redis servers are killed at once"""
+    if not trial.is_cluster:
+        trial.release.operate(f"kubectl exec {trial.replica().name} -c hive -- redis-hive backup - >FILE")
     for pod in trial.copies():
         pod.redis.kill()
     trial.wait_for_writes()
     trial.check(trial.count_missing(trial.keys), "the data is lost")
     # The report of the loss must not block a script that waits for exit code 0.
     trial.release.wait_until_healthy()
+    wait_until("all pods are ready", lambda: all(map(trial.release.is_ready, trial.release.pods)))
+    trial.expect_loss(True)
+    if not trial.is_cluster:
+        trial.check(trial.release.succeeds("status", "--before-rollout"), "the loss blocks no rollout")
+        trial.follow("data-lost", " restore ")
+        (trial.release.folder / "FILE").unlink()
+        trial.check(trial.count_missing(trial.keys) == 0, "the restore brings the data back")
 
 
 @incident("durable cluster", "memory-full", mebibytes=400)
 def growing_queue(trial: Trial) -> None:
     """a queue without a consumer fills `maxmemory`"""
     with trial.load(repeat, ("RPUSH", KEY, *[VALUE] * 25), times=10**6, per_second=200):
-        wait_until("writes are refused", lambda: any("OutOfMemory" in error for error in list(trial.writer.errors)))
+        wait_for_refused_writes(trial)
         trial.expect("memory-full")
     trial.call("UNLINK", KEY)
     trial.wait_for_writes()
@@ -214,8 +245,13 @@ def stalled_subscribers(trial: Trial) -> None:
 def forgotten_monitor(trial: Trial) -> None:
     """nobody reads the output of a `MONITOR`"""
     send_without_reading(trial, [("MONITOR",)])
-    trial.endure(repeat, ("EXISTS", KEY + "x" * 100_000), times=8000, per_second=1000)
-    trial.expect("client-memory")
+    with trial.load(repeat, ("EXISTS", KEY + "x" * 100_000), times=10**6, per_second=500):
+        wait_for_refused_writes(trial)
+    # The buffer is too small for Redis to close the connection, so writes fail until the operator does that.
+    clients = re.findall(r"^id=(\d+) .* tot-mem=(\d+)", trial.follow("client-memory", "CLIENT LIST"), re.MULTILINE)
+    largest, _ = max(clients, key=lambda client: int(client[1]))
+    trial.release.operate(re.sub(r"(?<=KILL ID )\w+", largest, trial.advice("client-memory", "CLIENT KILL ID")))
+    trial.wait_for_writes()
 
 
 @incident("durable durable-shared cluster", "client-memory", mebibytes=400)

@@ -27,10 +27,11 @@ SYSTEMS = {
     "persistent": ("kind=StatefulSet", "mode=persistent"),
     "cluster": (),
 }
-# These problems remain for some minutes after their incident.
-LINGERING = {"client-memory", "redis-restarts", "masters-hang", "masters-die", "cluster-data-lost"}
 # Each of these problems sends an operator to one cause, so `status` must not report it in another incident.
-CAUSES = LINGERING | {"memory-full", "redis-full", "redis-busy", "sync-buffer-limit", "copy-ends", "disk-slow"}
+CAUSES = {
+    "client-memory", "memory-full", "redis-restarts", "redis-full", "redis-busy", "masters-hang", "masters-die",
+    "sync-buffer-limit", "copy-ends", "disk-slow",
+}  # fmt: skip
 # No sidecar may still report a healthy system when the writer has failed for this many seconds.
 UNEXPLAINED_OUTAGE = 15
 WRITER_TIMEOUT = 5
@@ -142,6 +143,11 @@ class Trial:
     def expect(self, code: str, timeout: float = TIMEOUT / 2) -> None:
         self.check(try_wait(lambda: code in self.reported, timeout), f"status reports {code}")
 
+    def expect_loss(self, is_lost: bool) -> None:
+        for pod in self.release.pods:
+            is_true = try_wait(lambda: reports_loss(pod.status()) == is_lost, timeout=10)
+            self.check(is_true, f"{pod.name} reports {'the' if is_lost else 'no'} loss")
+
     def advice(self, code: str, part: str) -> str:
         """The first command with `part` in the advice for a problem."""
         steps = wait_until(f"status reports {code}", lambda: self.reported.get(code))["steps"]
@@ -157,13 +163,13 @@ class Trial:
         healthy_since = time.monotonic()
         while not self.has_ended.wait(0.25):
             status = pod.status() if pod.ip else {}
-            problems = {problem["code"]: problem for problem in status.get("diagnosis", [])}
+            problems = problems_in(status)
             if problems.keys() != before.keys():
                 self.release.log(f"{pod.name} reports { {code: it['text'] for code, it in problems.items()} }")
                 with (self.release.folder / f"{pod.name}-status.log").open("a") as file:
                     print(json.dumps(status), file=file)
             self.reported |= (before := problems)
-            if problems or not status:
+            if not status or status["problems"]:
                 healthy_since = time.monotonic()
             unexplained = time.monotonic() - max(healthy_since, *self.writer.last_writes)
             self.check(unexplained < UNEXPLAINED_OUTAGE, f"{pod.name} reports a problem while writes fail")
@@ -226,6 +232,7 @@ class Trial:
         self.check(outcome.failovers <= incident.max_failovers, f"at most {incident.max_failovers} failovers")
         if self.system not in incident.may_erase:
             self.check(not outcome.is_erased, "the data is kept")
+            self.check(not self.reported.keys() & {"data-lost", "cluster-data-lost"}, "status never reports a loss")
             # With asynchronous replication, a failover may lose the latest writes.
             if self.is_durable or outcome.failovers == 0:
                 self.check(outcome.lost_writes == 0, "no acknowledged write is lost")
@@ -233,8 +240,7 @@ class Trial:
             self.check(code in incident.causes, f"status does not blame {code}")
         for pod in release.pods:
             wait_until(f"{pod.name} is ready and has no problem left", lambda: is_recovered(pod))
-            is_true = try_wait(lambda: reports_loss(pod.status()) == outcome.is_erased, timeout=10)
-            self.check(is_true, f"{pod.name} reports {'the' if outcome.is_erased else 'no'} loss")
+        self.expect_loss(outcome.is_erased)
 
     def run(self) -> Outcome:
         try:
@@ -250,13 +256,15 @@ class Trial:
         return self.outcome
 
 
-def codes(status: dict) -> set[str]:
-    return {problem["code"] for problem in status.get("diagnosis", [])}
+def problems_in(status: dict) -> dict[str, dict]:
+    """Includes the warnings. A cluster has those in `diagnosis`, and only their sentences in `warnings`."""
+    entries = status.get("diagnosis", []) + status.get("warnings", [])
+    return {entry["code"]: entry for entry in entries if isinstance(entry, dict)}
 
 
 def is_recovered(pod: Pod) -> bool:
-    return pod.is_ready and bool(status := pod.status()) and codes(status) <= LINGERING
+    return pod.is_ready and bool(status := pod.status()) and not status["problems"]
 
 
 def reports_loss(status: dict) -> bool:
-    return bool((status.get("data_set") or {}).get("loss")) or "cluster-data-lost" in codes(status)
+    return bool((status.get("data_set") or {}).get("loss")) or "cluster-data-lost" in problems_in(status)

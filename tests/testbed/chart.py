@@ -35,7 +35,8 @@ class PodSpec:
 
     def __init__(self, objects: list[dict], pod: Pod) -> None:
         self.objects, self.pod = objects, pod
-        self.spec = self.find(pod.name.rpartition("-")[0], "StatefulSet", "Deployment")["spec"]["template"]["spec"]
+        self.workload = self.find(pod.name.rpartition("-")[0], "StatefulSet", "Deployment")["spec"]
+        self.spec = self.workload["template"]["spec"]
         self.containers = {it["name"]: it for it in self.spec["initContainers"] + self.spec["containers"]}
 
     def find(self, name: str, *kinds: str) -> dict:

@@ -1,6 +1,7 @@
 """Pods as a Helm release has them: configured by the rendered chart, limited in memory, probed and restarted."""
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -12,7 +13,7 @@ from datetime import UTC, datetime
 from threading import Event, RLock, Thread
 from typing import Self
 
-from testbed import TIMEOUT
+from testbed import TIMEOUT, wait_until
 from testbed.cgroup import MemoryGroup
 from testbed.chart import PodSpec, render
 from testbed.network import launcher
@@ -21,6 +22,7 @@ from testbed.pods import PASSWORD, SECRET, Cluster, Hive, Pod, Pods
 # The kubelet looks for ended containers once a second, and then waits this many seconds before each restart.
 RELIST_PERIOD = 1
 BACK_OFF = (0, 10, 20, 40, 80, 160, *[300] * 100)
+ROLLOUT_TIMEOUT = 3 * TIMEOUT
 CONTAINERS = ("hive", "redis")
 
 
@@ -79,7 +81,7 @@ class Release(Pods):
         self, pod: Pod, container: str, *command: str, timeout: float = TIMEOUT
     ) -> subprocess.CompletedProcess[str]:
         words, environment = self.inside(pod, container, "timeout", str(timeout), *command)
-        return subprocess.run(words, env=environment, input="", capture_output=True, text=True)
+        return subprocess.run(words, env=environment, cwd=self.folder, input="", capture_output=True, text=True)
 
     def succeeds(self, *arguments: str, pod: Pod | None = None) -> bool:
         return self.execute(pod or self.master(), "hive", "redis-hive", *arguments).returncode == 0
@@ -157,6 +159,8 @@ class Release(Pods):
 
     def replace(self, pod: Pod) -> None:
         with self.lock:
+            if self.deleted[pod].is_set():
+                return
             self.deleted[pod].set()
         self.log(f"{pod.name} is deleted")
         super().replace(pod)
@@ -167,20 +171,39 @@ class Release(Pods):
             end(process_of(pod, container), deadline - time.monotonic())
         pod.has_failed = True
 
+    def replace_in_turn(self, stateful_set: str) -> None:
+        for pod in (pod for pod in reversed(self.pods) if pod.name.startswith(f"{stateful_set}-")):
+            if not self.is_updated(pod):
+                self.replace(pod)
+            self.wait_until_updated(pod)
+            time.sleep(self.specs[pod].workload["minReadySeconds"])
+
+    def is_updated(self, pod: Pod) -> bool:
+        return self.specs[pod].objects is self.objects
+
     def upgrade(self, *values: str) -> None:
+        """Like Helm, this does not wait for the rollout."""
         self.values += values
         self.objects = render(self.name, self.values)
-        self.rollout()
+        Thread(target=self.rollout, daemon=True).start()
+
+    def wait_until_updated(self, *pods: Pod) -> None:
+        for pod in pods:
+            wait_until(f"{pod.name} is updated", lambda: self.is_updated(pod) and pod.is_ready, ROLLOUT_TIMEOUT)
 
     def operate(self, command: str) -> str:
         """Does what a command line of kubectl or Helm would do, and returns its output."""
         self.log(f"$ {command}")
         pods = {pod.name: pod for pod in self.pods}
-        match shlex.split(command.replace(" -n default", "").replace(" exec -it ", " exec "), comments=True):
+        match shlex.split(re.sub(r" -n default|(?<= exec) -it?", "", command), comments=True):
             case ["kubectl", "exec", pod, "-c", container, "--", *words]:
-                result = self.execute(pods[pod], container, *words)
+                line = " ".join(word if word.startswith(("<", ">")) else shlex.quote(word) for word in words)
+                result = self.execute(pods[pod], container, "sh", "-c", line)
                 self.log(output := result.stdout + result.stderr)
                 return output
+            case ["kubectl", "delete", "pod", pod]:
+                Thread(target=self.replace, args=[pods[pod]], daemon=True).start()
+                return ""
             case ["helm", "upgrade", *words]:
                 self.upgrade(*(value for flag, value in zip(words, words[1:]) if flag == "--set"))
                 return ""
