@@ -427,7 +427,7 @@ mod tests {
         let accept = async {
             let (mut server, _) = listener.accept().await.expect("a client");
             server.read_u8().await.expect("CLIENT SETNAME");
-            server.write_all(b"+OK\r\n").await.expect("a reply");
+            server.write_all(b"+OK\r\n+OK\r\n").await.expect("the replies");
             server
         };
         let (redis, server) = tokio::join!(connector.connect(), accept);

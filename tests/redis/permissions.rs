@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
-use hive_redis::client::RedisAccess;
+use hive_redis::client::{RedisAccess, RedisReply};
 use hive_redis::rdb::Rescue;
 use hive_redis::{RedisSettings, check_marker_rights};
 use hive_status::problem::Code;
@@ -78,6 +78,32 @@ async fn a_user_with_few_permissions_suffices_and_refusals_are_reported() {
     assert!(is_denied, "{result:?}");
     server.query(&["ACL", "SETUSER", "hive", "-info"]);
     driver.expect_state(RedisState::Unusable).await;
+}
+
+#[tokio::test]
+async fn clients_that_exceed_their_memory_do_not_evict_the_sidecar() {
+    let Some(binary) = find_redis() else { return };
+    let server = RedisServer::master(&binary);
+    let connector = redis_settings(server.addr).connector(server.addr.into(), "");
+    let connection = connector.connect().await.expect("a connection");
+    // Redis 6.2 lacks the setting, and evicts nobody.
+    let _ = server.try_query(&["CONFIG", "SET", "maxmemory-clients", "128kb"]);
+    let reply = connection.query(&["SET", "a", &"x".repeat(1 << 20)]).await;
+    assert_eq!(reply, RedisReply::Text("OK".to_owned()));
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_no_evict_is_asked_once() {
+    for (name, binary) in tested_servers() {
+        let server = RedisServer::master(&binary);
+        add_user(&server, &["-@all", "+info", "+client|setname"]);
+        let access = login(Some("hive"), PASSWORD);
+        let settings = RedisSettings { access, ..redis_settings(server.addr) };
+        for _ in 0..3 {
+            settings.connector(server.addr.into(), "").connect().await.expect(name);
+        }
+        assert_eq!(server.info_field("errorstat_NOPERM"), "count=1", "{name}");
+    }
 }
 
 #[tokio::test]

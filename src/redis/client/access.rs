@@ -21,6 +21,10 @@ use tokio::time::Instant;
 use super::credential_files::{AccessSettings, Credentials, PasswordSource, RedisLogin};
 use super::tls::{CertificateValidity, CredentialsError};
 
+/// A server that has refused `CLIENT NO-EVICT` is not asked again for this long, because each
+/// refusal appears in its error statistics and its `ACL LOG`.
+const NO_EVICT_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// One of the two servers that have to accept new credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServerKind {
@@ -74,6 +78,8 @@ struct AccessState {
     refusals: BTreeMap<ServerKind, CredentialsRefusal>,
     /// The address of each server, and the validity of the certificate that it presented.
     server_certificates: BTreeMap<ServerKind, (String, CertificateValidity)>,
+    /// When the server at each address has refused `CLIENT NO-EVICT`.
+    no_evict_refusals: BTreeMap<String, Instant>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -108,6 +114,7 @@ impl RedisAccess {
             file_errors: Vec::new(),
             refusals: BTreeMap::new(),
             server_certificates: BTreeMap::new(),
+            no_evict_refusals: BTreeMap::new(),
         };
         let (state, _alive) = watch::channel(state);
         RedisAccess { settings: Arc::new(settings), state, _alive }
@@ -171,6 +178,19 @@ impl RedisAccess {
         let passwords = candidates.iter().flat_map(|credentials| &credentials.passwords);
         let matches = passwords.map(|it| it.expose_secret().as_bytes().ct_eq(password.as_bytes()));
         matches.fold(Choice::from(0), |any, matched| any | matched).into()
+    }
+
+    pub(super) fn is_no_evict_refused(&self, address: &impl Display) -> bool {
+        let refused_at = self.state.borrow().no_evict_refusals.get(&address.to_string()).copied();
+        refused_at.is_some_and(|at| at.elapsed() < NO_EVICT_RETRY_INTERVAL)
+    }
+
+    pub(super) fn record_no_evict_refusal(&self, address: &impl Display) {
+        self.state.send_if_modified(|state| {
+            state.no_evict_refusals.retain(|_, at| at.elapsed() < NO_EVICT_RETRY_INTERVAL);
+            state.no_evict_refusals.insert(address.to_string(), Instant::now());
+            false
+        });
     }
 
     /// Errors in the files, refusals of servers, and certificates that expire soon. Contains no

@@ -192,26 +192,43 @@ impl Connector {
         Ok((connection, reply))
     }
 
-    /// Logs in and names the connection, in one round trip. If Redis refuses the first password, it
-    /// also refuses the commands behind it, so they are sent again.
+    /// Logs in and prepares the connection, in one round trip. If Redis refuses the first password,
+    /// it also refuses the commands behind it, so they are sent again.
     async fn log_in(
         &self,
         connection: &RedisConnection,
         credentials: &Arc<Credentials>,
     ) -> Result<(), ConnectError> {
-        let command = ["CLIENT", "SETNAME", &self.client_name];
         let login = async {
             let refusal = connection.authenticate(credentials).await;
             refusal.map_or(Ok(()), |refusal| Err(ConnectError::Failed(refusal)))
         };
-        let set_name = async { Ok(connection.query(&command).await) };
-        let ((), pipelined_reply) = tokio::try_join!(biased; login, set_name)?;
-        let reply = if connection.login().used_fallback_password() {
-            connection.query(&command).await
-        } else {
-            pipelined_reply
+        let prepare = || async {
+            let no_evict = async {
+                self.set_no_evict(connection).await;
+                Ok(())
+            };
+            tokio::try_join!(biased; self.set_name(connection), no_evict).map(drop)
         };
-        match reply {
+        let ((), pipelined) = tokio::try_join!(biased; login, async { Ok(prepare().await) })?;
+        if connection.login().used_fallback_password() { prepare().await } else { pipelined }
+    }
+
+    /// Keeps Redis from closing this connection when clients exceed `maxmemory-clients`. Redis 6.2
+    /// lacks the command, and a user may lack the right. The connection then still works, and is
+    /// rarely evicted, because Redis begins with the largest clients.
+    async fn set_no_evict(&self, connection: &RedisConnection) {
+        if !self.access.is_no_evict_refused(&self.endpoint)
+            && let RedisReply::Error(text) | RedisReply::Denied(text) =
+                connection.query(&["CLIENT", "NO-EVICT", "ON"]).await
+            && !text.starts_with("NOAUTH")
+        {
+            self.access.record_no_evict_refusal(&self.endpoint);
+        }
+    }
+
+    async fn set_name(&self, connection: &RedisConnection) -> Result<(), ConnectError> {
+        match connection.query(&["CLIENT", "SETNAME", &self.client_name]).await {
             RedisReply::Denied(text) if !text.starts_with("NOAUTH") => Ok(()),
             // A real Redis never answers `CLIENT SETNAME` with `-MASTERDOWN`. That error comes from
             // the proxy of a hive without a master, which then closes the connection.
@@ -799,10 +816,14 @@ mod tests {
         let info_reply = Ok(RedisReply::Text("facts".to_owned()));
         let denied = |text: &str| Err(ConnectError::Failed(RedisReply::Denied(text.to_owned())));
         let script = |replies| [("INFO", replies)];
-        assert_eq!(connect_to_mock("", &script("+OK\r\n+facts\r\n")).await, info_reply);
-        assert_eq!(connect_to_mock("new", &script("+OK\r\n+OK\r\n+facts\r\n")).await, info_reply);
+        assert_eq!(connect_to_mock("", &script("+OK\r\n+OK\r\n+facts\r\n")).await, info_reply);
+        assert_eq!(
+            connect_to_mock("new", &script("+OK\r\n+OK\r\n+OK\r\n+facts\r\n")).await,
+            info_reply
+        );
         let loading =
-            connect_to_mock("new", &script("+OK\r\n+OK\r\n-LOADING Redis is loading\r\n")).await;
+            connect_to_mock("new", &script("+OK\r\n+OK\r\n+OK\r\n-LOADING Redis is loading\r\n"))
+                .await;
         assert_eq!(loading, Ok(RedisReply::Busy(BusyReason::Loading)));
         // A refusal is returned without waiting for the replies to the commands behind it.
         assert_eq!(
@@ -817,9 +838,9 @@ mod tests {
     #[tokio::test]
     async fn after_a_refused_password_everything_is_sent_again() {
         let script = [
-            ("INFO", "-WRONGPASS no\r\n-NOAUTH no\r\n-NOAUTH no\r\n"),
+            ("INFO", "-WRONGPASS no\r\n-NOAUTH no\r\n-NOAUTH no\r\n-NOAUTH no\r\n"),
             ("old", "+OK\r\n"),
-            ("test", "+OK\r\n"),
+            ("ON", "+OK\r\n+OK\r\n"),
             ("INFO", "+facts\r\n"),
         ];
         assert_eq!(
