@@ -756,11 +756,11 @@ impl PooledClient for PooledSessionCell {
 
     fn handle_connection_lost(&self, was_sent: bool) {
         self.with_session(|pooled| {
-            // Redis closes a connection whose replies together exceed `client-output-buffer-limit`.
-            // Reads are repeated on dedicated connections, where the limit applies to each client.
+            // Redis closes a connection whose replies together exceed `client-output-buffer-limit`
+            // or `maxmemory-clients`. Reads are repeated once, on dedicated connections, where the
+            // limits only hit the clients with large replies.
             let may_repeat = pooled.kind == PoolableKind::Read
-                && pooled.session.worker().shared.routes.stamp().generation() == pooled.generation
-                && pooled.session.unanswered_end().is_none();
+                && pooled.session.worker().shared.routes.stamp().generation() == pooled.generation;
             pooled.set_state_and_wake(match () {
                 () if !was_sent => ChunkState::Idle,
                 () if may_repeat => ChunkState::TooLarge,

@@ -184,6 +184,37 @@ fn the_output_limit_of_redis_applies_to_each_reader_alone(binary: &Path) {
     clients.iter_mut().for_each(|client| assert_eq!(client.reply(), value));
 }
 
+#[test]
+fn a_greedy_reader_is_repeated_once_and_disconnected_alone() {
+    let Some(binary) = hive_test_support::servers::find_redis() else { return };
+    for sync_reads in [false, true] {
+        let server = RedisServer::master(&binary);
+        server.query(&["HSET", "large", "a", &"x".repeat(20 << 20)]);
+        server.query(&["SET", "small", "1"]);
+        if server.try_query(&["CONFIG", "SET", "maxmemory-clients", "2mb"]).is_err() {
+            server.config_set("client-output-buffer-limit", "normal 2mb 0 0");
+        }
+        let proxy = crate::sync_replicas::durable_proxy(server.socket_addr(), |settings| {
+            super::enable_sharing(settings);
+            settings.sync_reads = sync_reads;
+        });
+        proxy.confirm_marker(u64::from(u32::MAX));
+        let [mut greedy, mut modest] = [(); 2].map(|()| proxy.pinged_client());
+        assert_eq!(modest.call(&["GET", "small"]), "1");
+        server.freeze();
+        greedy.send(&["HGETALL", "large"]);
+        proxy.settle();
+        modest.send(&["GET", "small"]);
+        proxy.settle();
+        server.thaw();
+        assert_eq!(modest.reply(), "1", "{sync_reads}");
+        let _ = std::io::copy(&mut greedy.stream, &mut std::io::sink());
+        greedy.expect_closed();
+        let stats = direct_client(&server).call(&["INFO", "commandstats"]);
+        assert!(stats.contains("cmdstat_hgetall:calls=2,"), "{stats}");
+    }
+}
+
 /// While a script runs, Redis refuses almost all requests, including those with which the proxy
 /// prepares a connection.
 fn a_script_can_be_killed(binary: &Path) {
