@@ -65,7 +65,8 @@ new ones. So they only get a warning. */}}
 {{- else if not (include "redis-hive.members" .) -}}
 {{- fail "persistence.enabled: with nodes elsewhere it needs sites.members, because after an outage the hive compares the volumes of its members" -}}
 {{- end -}}
-{{- if include "redis-hive.volumeIsTooSmall" . -}}
+{{- /* A running hive only gets a warning, because it may need more memory at once, and an upgrade cannot enlarge its volumes. */ -}}
+{{- if and (include "redis-hive.volumeIsTooSmall" .) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .))) -}}
 {{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}
 {{- end -}}
 {{- include "redis-hive.checks.claimOwner" (dict "root" . "sets" (list (include "redis-hive.fullname" .)) "replicas" .Values.replicas) -}}

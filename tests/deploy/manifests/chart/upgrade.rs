@@ -86,6 +86,18 @@ fn a_change_of_the_volumes_is_refused_with_the_way_to_make_it() {
     }
 }
 
+#[test]
+fn small_volumes_do_not_keep_a_running_hive_from_getting_more_memory() {
+    let Some(helm) = newest_helm() else { return };
+    let claims = json!([{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}]);
+    let running =
+        existing_object("statefulsets", RELEASE, json!({"spec": {"volumeClaimTemplates": claims}}));
+    let values = "{quorum: 2, persistence: {enabled: true, size: 8Gi}, \
+                  redis: {resources: {limits: {memory: 8Gi}}}}";
+    render_beside(&helm, Vec::from_iter(running), values, None).unwrap();
+    assert!(refusal(render_beside(&helm, Vec::new(), values, None)).contains("persistence.size"));
+}
+
 /// The number of data pods and the member list in rendered manifests.
 fn pods_and_members(manifests: &str) -> (u32, String) {
     let value = |text: &str, key| {
