@@ -65,7 +65,6 @@ start-redis.sh: |
 {{/* The variables of both containers of a node. Takes a dict: root, shard. */}}
 {{- define "redis-hive-cluster.nodeEnv" -}}
 {{ include "redis-hive-cluster.env" .root }}
-{{ include "redis-hive.memoryLimitEnv" .root }}
 - {name: HIVE_SHARD, value: {{ .shard | quote }}}
 - {name: HIVE_SHARDS_FILE, value: /etc/redis-hive-shards/shards}
 {{- range $name, $field := dict "POD_IP" "status.podIP" "HIVE_POD_NAME" "metadata.name" "HIVE_MACHINE_NAME" "spec.nodeName" }}

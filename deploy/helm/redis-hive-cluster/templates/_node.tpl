@@ -33,6 +33,7 @@ spec:
       {{- end }}
       env:
         {{- include "redis-hive-cluster.nodeEnv" $this | nindent 8 }}
+        {{- include "redis-hive.memoryLimitEnv" $root | nindent 8 }}
         - {name: REDIS_PASSWORD_FILE, value: /etc/redis-hive-secrets/redis-password}
         {{- if $values.persistence.enabled }}
         - {name: REDIS_APPENDFSYNC, value: {{ $values.persistence.appendfsync }}}

@@ -40,7 +40,7 @@
 {{- end -}}
 
 {{/* Redis does not know the limit of its container. The start script derives the limit for the buffers of clients from it,
-and the sidecar warns when memory runs low. */}}
+and the sidecar of a hive warns when memory runs low. */}}
 {{- define "redis-hive.memoryLimitEnv" -}}
 - name: HIVE_REDIS_MEMORY_LIMIT
   valueFrom:

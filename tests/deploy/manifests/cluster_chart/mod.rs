@@ -117,6 +117,17 @@ fn a_resize_restarts_no_pod_and_checks_the_shards_that_it_removes() {
     }
 }
 
+/// The sidecars of the releases refuse to start with this variable.
+#[test]
+fn only_the_start_script_gets_the_memory_limit() {
+    let Some(objects) = objects("") else { return };
+    let has_limit = ["redis", "hive"].map(|name| {
+        let variables = as_slice(&container(object(&objects, "StatefulSet", "-0"), name)["env"]);
+        variables.iter().any(|it| it["name"] == "HIVE_REDIS_MEMORY_LIMIT")
+    });
+    assert_eq!(has_limit, [true, false]);
+}
+
 #[test]
 fn both_containers_may_write_to_the_volume() {
     let Some(objects) = objects(ALL_FEATURES) else { return };
