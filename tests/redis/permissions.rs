@@ -179,9 +179,12 @@ async fn run_all_commands(local: &RedisServer, master: &RedisServer) -> Result<(
     };
     // The commands of `--sync-replicas`.
     let _ = check_marker_rights(&settings).await;
-    // The command of `--sentinel-announce master`. No client has this id.
+    // The command of `--sentinel-announce master`. No client has this id. Redis checks the right
+    // to `SHUTDOWN` before it refuses the argument.
     let mut client = local.client();
-    for args in [&["AUTH", "hive", PASSWORD][..], &["CLIENT", "KILL", "ID", "999999"]] {
+    for args in
+        [&["AUTH", "hive", PASSWORD][..], &["CLIENT", "KILL", "ID", "999999"], &["SHUTDOWN", "x"]]
+    {
         let _ = send(&mut client, args);
     }
     let mut driver = Driver::start(settings);

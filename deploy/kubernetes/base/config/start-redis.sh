@@ -107,8 +107,8 @@ empty_base_max=256
 # The most tenths of a second for a trial load of the AOF, because a probe of a hive waits for the port.
 polls_max=200
 # What the user of the hive may do: docs/reference/redis.md.
-rights='-@all +info +replicaof +config|get +config|set +client|setname +client|no-evict +client|list +client|pause +client|unpause +client|kill +psync +sync +replconf +acl|users +acl|list +acl|setuser +acl|deluser +@pubsub resetchannels &redis-hive:*'
-cluster_rights='+info +cluster +config|get +config|set +client|setname +client|no-evict +client|list +client|kill +acl +flushall +function +psync +sync +replconf +readonly +xread %R~redis-hive:*'
+rights='-@all +info +replicaof +config|get +config|set +client|setname +client|no-evict +client|list +client|pause +client|unpause +client|kill +shutdown +psync +sync +replconf +acl|users +acl|list +acl|setuser +acl|deluser +@pubsub resetchannels &redis-hive:*'
+cluster_rights='+info +cluster +config|get +config|set +client|setname +client|no-evict +client|list +client|kill +shutdown +acl +flushall +function +psync +sync +replconf +readonly +xread %R~redis-hive:*'
 # What redis_exporter runs, also with its options for keys, clients and scripts.
 exporter_rights='~* -@all +@read +ping +select +info +config|get +client|setname +client|list +slowlog +latency +eval +evalsha'
 exporter_file=${REDIS_EXPORTER_LOGIN_FILE-}
