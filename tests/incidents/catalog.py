@@ -10,14 +10,19 @@ from typing import Any
 
 from redis import RedisError
 
-from incidents.application import TAG, VALUE, Client, Command, Endpoint, Load, leak_connections, repeat, request
+from incidents.application import (
+    PATIENCE, TAG, VALUE, Client, Command, Endpoint, Load, leak_connections, repeat, request,
+)  # fmt: skip
 from incidents.trial import Incident, Trial
 from testbed import TIMEOUT, wait_until
 from testbed.network import network
+from testbed.pods import Pod
 
 INCIDENTS: dict[str, Incident] = {}
 KEY = f"{TAG}incident"
 MEGABYTE = os.urandom(10**6)
+# While a script allocates, its Redis does not answer.
+DEADLY = "masters-die redis-restarts masters-hang redis-busy"
 
 
 def incident(systems: str, causes: str = "", **options: Any) -> Callable[[Callable[[Trial], None]], None]:
@@ -31,10 +36,13 @@ def script(source: str) -> Command:
     return ("EVAL", source, 1, KEY)
 
 
+def loop_for(seconds: int, body: str = "") -> str:
+    return f"local start = redis.call('TIME')[1] repeat {body} until redis.call('TIME')[1] - start >= {seconds}"
+
+
 def busy_script(seconds: int, writes: bool = True) -> Command:
     """Redis refuses SCRIPT KILL once a script has written."""
-    first = f"redis.call('{'INCR' if writes else 'GET'}', KEYS[1])"
-    return script(f"{first} local start = redis.call('TIME')[1] repeat until redis.call('TIME')[1] - start > {seconds}")
+    return script(f"redis.call('{'INCR' if writes else 'GET'}', KEYS[1]) {loop_for(seconds)}")
 
 
 def allocating(megabytes: int) -> str:
@@ -51,6 +59,11 @@ def send_without_reading(trial: Trial, commands: list[Command], clients: int = 1
         with suppress(RedisError):
             client.connection.send_packed_command(client.connection.pack_commands(commands))
     trial.stalled += stalled
+
+
+def limit_links(trial: Trial, megabytes_per_second: int) -> None:
+    for pod in trial.copies():
+        network().limit_rate(pod.ip, megabytes_per_second)
 
 
 def wait_for_refused_writes(trial: Trial) -> None:
@@ -108,7 +121,7 @@ def endless_writing_script(trial: Trial) -> None:
     trial.wait_for_writes()
 
 
-@incident("durable available", "redis-busy", max_failovers=1)
+@incident("durable available cluster", "redis-busy", max_failovers=1)
 def busy_master_deleted(trial: Trial) -> None:
     """a script never ends, and its pod is deleted"""
     master = trial.release.master()
@@ -130,54 +143,81 @@ def leaked_connections(trial: Trial) -> None:
     trial.wait_for_writes()
 
 
-@incident("durable", "sync-buffer-limit copy-ends", mebibytes=450, kills_redis=True, max_failovers=math.inf)
+@incident("durable cluster", "sync-buffer-limit", mebibytes=450, kills_redis=True, max_failovers=math.inf)
 def writes_outrun_full_sync(trial: Trial) -> None:
     """clients write 20 MB/s while a replica syncs at 25 MB/s"""
 
-    def sync_under_load() -> Load:
-        replica = trial.replica()
+    def sync_under_load(replica: Pod) -> Load:
         # Through the replica's proxy, the writes would pass the slow link too.
         trial.release.route_only_to(trial.release.master())
         network().limit_rate(replica.ip, 25)
         replica.redis.kill()
         return trial.load(repeat, ("SET", KEY, MEGABYTE), times=10**6, per_second=20)
 
-    with sync_under_load():
-        trial.expect("sync-buffer-limit", 2 * TIMEOUT)
+    def count_overflows() -> int:
+        return trial.info(master).get("client_output_buffer_limit_disconnections", 0)
+
+    master = trial.release.master()
+    with sync_under_load(trial.replica()):
+        wait_until("two full syncs fail", lambda: count_overflows() >= 2, PATIENCE, interval=1)
+        trial.expect("cluster-replica-behind" if trial.is_cluster else "sync-buffer-limit")
     # The advice is to pause the writers, and then to raise the memory for the next full sync.
     trial.wait_for_replicas()
-    trial.check(trial.promotions() == 1, "the master stays")
-    trial.release.route_only_to(None)
-    trial.follow("sync-buffer-limit", " upgrade ")
-    trial.release.wait_until_updated(*trial.release.pods)
-    with sync_under_load():
-        trial.wait_for_replicas()
-    trial.check(len(trial.release.deaths["redis"]) == 2, "no other Redis dies")
+    trial.check(trial.release.master() is master and len(trial.release.deaths["redis"]) == 1, "the master survives")
+    if not trial.is_cluster:
+        trial.release.route_only_to(None)
+        trial.follow("sync-buffer-limit", " upgrade ")
+        trial.release.wait_until_updated(*trial.release.pods)
+        with sync_under_load(replica := trial.replica()):
+            wait_until("a full sync ends", lambda: trial.info(replica).get("master_link_status") == "up", PATIENCE, 1)
+        limit_links(trial, 1000)
+        trial.check(len(trial.release.deaths["redis"]) == 2, "no other Redis dies")
 
 
 @incident("persistent", "disk-slow", max_failovers=1)
 def slow_disk(trial: Trial) -> None:
-    """each fsync of the master takes 1.5 s"""
+    """each fsync of the master takes 0.6 s"""
     master = trial.release.master()
-    delay = ["strace", "-f", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=1500ms"]
+    delay = ["strace", "-f", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600ms"]
     strace = trial.release.spawn("disk", [*delay, f"-p{master.redis.pid},{master.sidecar.pid}"], dict(os.environ))
     trial.follow("disk-slow", "switchover")
     wait_until("another pod has the master", lambda: trial.release.master() is not master)
     trial.wait_for_writes()
     # Behind the slow disk, this many writes would take five minutes.
-    count = len(trial.writer.keys) + 200
+    count = len(trial.writer.keys) + 500
     wait_until("writes no longer wait for the slow disk", lambda: len(trial.writer.keys) > count)
     strace.terminate()
 
 
-@incident("durable available cluster", "masters-die redis-restarts redis-busy", mebibytes=400,
-          kills_redis=True, max_failovers=math.inf, may_erase=("available", "cluster"))  # fmt: skip
+@incident("durable available cluster", DEADLY, mebibytes=400, kills_redis=True, max_failovers=math.inf,
+          may_erase=("available", "cluster"))  # fmt: skip
 def deadly_request(trial: Trial) -> None:
     """a script allocates without end"""
     trial.endure(request, script(allocating(10**6)))
     trial.check(len(trial.release.deaths["redis"]) >= 2, "a retry kills another master")
     if not trial.is_cluster:
         trial.expect("masters-die")
+
+
+@incident("durable", DEADLY, kills_redis=True, max_failovers=math.inf)
+def slowly_deadly_request(trial: Trial) -> None:
+    """a script hangs for longer than `--redis-timeout`, and then allocates without end"""
+    # Redis only answers BUSY after 100,000 instructions of Lua, and this loop needs far fewer.
+    hang = loop_for(9, "redis.sha1hex(string.rep('x', 1e7))")
+    # A full sync must take longer than the script, as it does with more data.
+    limit_links(trial, 15)
+    trial.endure(request, script(f"{hang} {allocating(10**6)}"))
+    limit_links(trial, 1000)
+
+
+@incident("available", DEADLY, kills_redis=True, max_failovers=2)
+def deaths_with_slow_syncs(trial: Trial) -> None:
+    """a script kills two masters, and a full sync takes minutes"""
+    limit_links(trial, 1)
+    trial.endure(request, script(allocating(10**6)), retries=1)
+    trial.expect("masters-die")
+    trial.check(trial.count_confirming_replicas() == 0, "the last pod serves without a replica")
+    limit_links(trial, 1000)
 
 
 @incident("durable cluster", "redis-restarts redis-busy", kills_redis=True, max_failovers=math.inf)
@@ -191,11 +231,11 @@ def too_little_memory(trial: Trial) -> None:
             return Client(Endpoint("direct", [replica.ip])).call_once(*report) is None
         return False
 
-    for _ in range(3):
+    for _ in range(2):
         trial.check(not runs_report(), "the report kills its Redis")
     trial.advice("redis-restarts", "lastState.terminated.reason")
     trial.check(replica.name in trial.advice("redis-restarts", "delete pod"), "the advice names the killed pod")
-    # The kubelet now waits for 20 s, so the upgrade begins while the pod is down.
+    # The kubelet now waits for 10 s, so the upgrade begins while the pod is down.
     trial.follow("redis-restarts", " upgrade ")
     trial.follow("redis-restarts", "delete pod")
     trial.release.wait_until_updated(*trial.release.pods)

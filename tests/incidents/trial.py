@@ -12,7 +12,7 @@ from typing import Any
 from redis import RedisError
 
 from incidents.application import PATIENCE, TAG, VALUE, VALUES_PER_MIB, Client, Endpoint, Load
-from testbed import TIMEOUT, try_wait, wait_until
+from testbed import TIMEOUT, connect, try_wait, wait_until
 from testbed.pods import Pod
 from testbed.release import CONTAINERS, ClusterRelease, HiveRelease, Release
 from testbed.writer import Writer
@@ -124,15 +124,21 @@ class Trial:
         master = self.release.master()
         return next(pod for pod in self.copies() if pod is not master)
 
-    def wait_for_replicas(self) -> None:
-        def confirm() -> bool:
-            with suppress(RedisError):
-                client.call_once("SET", f"{TAG}marker", 1)
-                return client.call_once("WAIT", replicas, 1000) >= replicas
-            return False
+    def info(self, pod: Pod) -> dict:
+        with suppress(RedisError), connect(pod.ip, password=self.endpoint().password) as client:
+            return client.info()
+        return {}
 
-        client, replicas = Client(self.endpoint(), WRITER_TIMEOUT), len(self.copies()) - 1
-        wait_until("all replicas are in sync", confirm, PATIENCE)
+    def count_confirming_replicas(self) -> int:
+        client = Client(self.endpoint(), WRITER_TIMEOUT)
+        with suppress(RedisError):
+            client.call_once("SET", f"{TAG}marker", 1)
+            return client.call_once("WAIT", len(self.copies()) - 1, 1000)
+        return 0
+
+    def wait_for_replicas(self) -> None:
+        replicas = len(self.copies()) - 1
+        wait_until("all replicas are in sync", lambda: self.count_confirming_replicas() >= replicas, PATIENCE)
 
     def check(self, is_true: object, expectation: str) -> None:
         """The incident continues after a failed check, to show all of its damage."""

@@ -37,6 +37,7 @@ class PodSpec:
         self.objects, self.pod = objects, pod
         self.workload = self.find(pod.name.rpartition("-")[0], "StatefulSet", "Deployment")["spec"]
         self.spec = self.workload["template"]["spec"]
+        self.grace_period = self.spec["terminationGracePeriodSeconds"]
         self.containers = {it["name"]: it for it in self.spec["initContainers"] + self.spec["containers"]}
 
     def find(self, name: str, *kinds: str) -> dict:

@@ -166,9 +166,13 @@ class Release(Pods):
         super().replace(pod)
 
     def stop(self, pod: Pod) -> None:
-        deadline = time.monotonic() + self.specs[pod].spec["terminationGracePeriodSeconds"]
+        start = time.monotonic()
         for container in CONTAINERS:
-            end(process_of(pod, container), deadline - time.monotonic())
+            (process := process_of(pod, container)).terminate()
+            # A second deletion can shorten the grace period.
+            while process.poll() is None and time.monotonic() - start < self.specs[pod].grace_period:
+                time.sleep(0.05)
+            end(process, 0)
         pod.has_failed = True
 
     def replace_in_turn(self, stateful_set: str) -> None:
@@ -185,7 +189,8 @@ class Release(Pods):
         """Like Helm, this does not wait for the rollout."""
         self.values += values
         self.objects = render(self.name, self.values)
-        Thread(target=self.rollout, daemon=True).start()
+        for stateful_set in {pod.name.rpartition("-")[0] for pod in self.pods}:
+            Thread(target=self.replace_in_turn, args=[stateful_set], daemon=True).start()
 
     def wait_until_updated(self, *pods: Pod) -> None:
         for pod in pods:
@@ -200,8 +205,13 @@ class Release(Pods):
                 line = " ".join(word if word.startswith(("<", ">")) else shlex.quote(word) for word in words)
                 result = self.execute(pods[pod], container, "sh", "-c", line)
                 self.log(output := result.stdout + result.stderr)
+                if result.returncode != 0:
+                    raise RuntimeError(f"`{command}` has failed: {output}")
                 return output
-            case ["kubectl", "delete", "pod", pod]:
+            case ["kubectl", "delete", "pod", pod, *flags]:
+                for flag in flags:
+                    if flag.startswith("--grace-period="):
+                        self.specs[pods[pod]].grace_period = int(flag.partition("=")[2])
                 Thread(target=self.replace, args=[pods[pod]], daemon=True).start()
                 return ""
             case ["helm", "upgrade", *words]:
