@@ -86,8 +86,8 @@ use crate::roles::split_brain::PeerOffsets;
 use crate::roles::voter::Voter;
 use crate::rules::CountEvent;
 use crate::rules::{
-    Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker, Recorder, ReplicationLinks,
-    RescueState, SyncReplicas, stored_copy,
+    FailoverBackoff, Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker, Recorder,
+    ReplicationLinks, RescueState, SyncReplicas, stored_copy,
 };
 pub use hive_election_api::*;
 
@@ -116,6 +116,7 @@ pub struct Election {
     reach: ReachTracker,
     links: ReplicationLinks,
     min_replicas: MinReplicas,
+    backoff: FailoverBackoff,
 
     // The roles and operations.
     inbox: Inbox,
@@ -162,6 +163,7 @@ impl Election {
             reach: ReachTracker::default(),
             links: ReplicationLinks::default(),
             min_replicas: MinReplicas::default(),
+            backoff: FailoverBackoff::default(),
             inbox: Inbox::default(),
             role: Role::Starting,
             voter: Voter::default(),

@@ -131,6 +131,17 @@ pub(crate) const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// An acting leader moves the master when the sidecar there has been dead for this long.
 pub(crate) const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Two failures of masters within this time may have one cause (rule 4.12). It is longer than the five
+/// minutes for which Kubernetes can delay the restart of a Redis.
+pub(crate) const MASTER_FAILURE_RETENTION: Duration = Duration::from_secs(600);
+
+/// After such failures, clients wait at most this long for a second copy, unless writes need one.
+pub(crate) const SECOND_COPY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The successor of a hung master may be silent for this much longer than `--redis-timeout`, until it
+/// has answered for this long without a break.
+pub(crate) const REPEATED_HANG_DELAY: Duration = Duration::from_secs(60);
+
 /// The deaths of a sidecar are counted over this time to detect a crash loop.
 pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 

@@ -173,6 +173,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         witness: false,
         redis_unreachable: false,
         is_usable: true,
+        failover_delay: None,
         ranks_by_offset: false,
         members: None,
         sync: None,

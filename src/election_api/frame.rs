@@ -163,6 +163,8 @@ pub struct Heartbeat {
     /// The record from which the hive started while a member was missing, with the epoch of that
     /// start (rule 9.9). Since protocol 1.11.
     pub started_from: Option<Position>,
+    /// The sender leads, and all nodes are to hold their clients (rule 4.12). Since protocol 1.13.
+    pub awaits_second_copy: bool,
 }
 
 /// What a node has found in `--restore-from`.

@@ -175,6 +175,8 @@ impl Membership {
 pub struct Ablation {
     /// Candidates do not look for a surviving master (rule 4.3).
     pub no_surviving_master: bool,
+    /// Each failure of a master is treated like the first (rule 4.12).
+    pub no_failover_backoff: bool,
     /// Nodes vote without closing their route and detaching their Redis (rule 4.5).
     pub no_detach_before_vote: bool,
     /// The winner does not compare the frozen copies in the votes (4.6b).

@@ -82,6 +82,16 @@ pub struct ElectionStatus {
     /// This node may count as ready: other nodes have used its Redis, and they still can or no
     /// better Redis exists. With `--persistence`, its copy is recorded too.
     pub is_usable: bool,
+    pub failover_delay: Option<FailoverDelay>,
+}
+
+/// What the hive waits for because one master has failed after another (rule 4.12).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailoverDelay {
+    /// Clients are held until another Redis has the data too.
+    SecondCopy,
+    /// The master hangs like the one before it, and is only replaced after this time.
+    HungMaster(Duration),
 }
 
 /// A snapshot of what this node knows about a peer.

@@ -28,7 +28,7 @@ pub const MAGIC: u16 = 0x5248;
 /// The major version of the protocol. Nodes with different major versions do not communicate.
 pub const PROTOCOL_MAJOR: u8 = 1;
 /// The minor version of the protocol. A newer one may append fields and add kinds.
-pub const PROTOCOL_MINOR: u16 = 12;
+pub const PROTOCOL_MINOR: u16 = 13;
 pub const HEADER_LEN: usize = 8;
 /// Maximum length of the body of a frame, in bytes.
 pub const MAX_BODY: usize = 64 * 1024;
@@ -234,6 +234,7 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.10 | `data_set` |
 /// | 1.11 | `counts_stored_copies`, `started_from` |
 /// | 1.12 | none, but `lost_members` in marker acknowledgements |
+/// | 1.13 | `awaits_second_copy` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
@@ -242,7 +243,8 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const SINCE_MINOR_8: usize = 4 + 1 + SINCE_MINOR_9;
     const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1 + SINCE_MINOR_10;
     const SINCE_MINOR_10: usize = 1 + SINCE_MINOR_11;
-    const SINCE_MINOR_11: usize = 1 + 1;
+    const SINCE_MINOR_11: usize = 1 + 1 + SINCE_MINOR_13;
+    const SINCE_MINOR_13: usize = 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -255,6 +257,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
         (kind::HEARTBEAT, 8) => &[0; SINCE_MINOR_9],
         (kind::HEARTBEAT, 9) => &[0; SINCE_MINOR_10],
         (kind::HEARTBEAT, 10) => &[0; SINCE_MINOR_11],
+        (kind::HEARTBEAT, 11 | 12) => &[0; SINCE_MINOR_13],
         (kind::VOTE_REQUEST, ..=3) => &[0; 1 + 1 + 1],
         (kind::VOTE_REQUEST, ..=8) => &[0; 1],
         (kind::VOTE, ..=3) => &[0; 1],
@@ -515,6 +518,7 @@ wire!(
         data_set: Option<WireDataSetState>,
         counts_stored_copies: bool,
         started_from: Option<WirePosition>,
+        awaits_second_copy: bool,
     }
 );
 

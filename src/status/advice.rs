@@ -25,13 +25,18 @@ pub enum Platform {
 /// Each placeholder with its text on Kubernetes, under Compose and under systemd. `{}` takes the
 /// arguments of a placeholder such as `{redis-cli: SCRIPT KILL}`.
 #[rustfmt::skip]
-const PLATFORM_TEXTS: [(&str, [&str; 3]); 10] = [
+const PLATFORM_TEXTS: [(&str, [&str; 3]); 11] = [
     ("redis-hive", ["{kubectl} exec {pod} -c hive -- redis-hive", "docker compose exec -T hive-{number} redis-hive", "{ssh}redis-hive"]),
     ("beside redis", ["{kubectl} exec {pod} -c redis -- ", "docker compose exec redis-{number} ", "{ssh}sudo "]),
     ("redis log", ["{kubectl} logs {pod} -c redis --tail=50", "docker compose logs --tail=50 redis-{number}", "{ssh}sudo tail -n 50 /var/log/redis/redis-server.log"]),
     ("sidecar log", ["{kubectl} logs {pod} -c hive --tail=50", "docker compose logs --tail=50 hive-{number}", "{ssh}sudo journalctl -n 50 -u redis-hive"]),
     ("describe", ["{kubectl} describe pod {pod}", "docker compose ps --all", "{ssh}systemctl status redis-hive redis-server"]),
     ("list", ["{kubectl} get pods -o wide", "docker compose ps --all", "systemctl status redis-hive redis-server  # on each host"]),
+    ("last exits", [
+        "{kubectl} get pods -o 'custom-columns=NAME:.metadata.name,RESTARTS:..restartCount,LAST_EXIT:..lastState.terminated.reason'",
+        "docker events --since 1h --until 0s --filter event=oom --filter event=die",
+        "sudo journalctl --since -1h -u redis-server  # on each host",
+    ]),
     ("load", ["{kubectl} top pods --containers", "docker stats --no-stream", "{ssh}top -b -n 1"]),
     ("restart", ["{kubectl} delete pod {pod}", "docker compose restart redis-{number}", "{ssh}sudo systemctl restart redis-server"]),
     ("redis-cli", [

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hive_election_api::{
-    CopyState, DataCopy, ElectionStatus, MembershipStatus, NodeId, NodeProblem, NodeProblems,
-    PeerState, RedisRole, SyncStatus, Version, WaitKind, WriteFacts, WriteObstacle,
+    CopyState, DataCopy, ElectionStatus, FailoverDelay, MembershipStatus, NodeId, NodeProblem,
+    NodeProblems, PeerState, RedisRole, SyncStatus, Version, WaitKind, WriteFacts, WriteObstacle,
 };
 
 use crate::awaited_disks::{awaited_disks_problem, awaited_members_problem};
@@ -78,6 +78,7 @@ impl HiveSettings {
         problems.extend(cut.map(|[one, other]| {
             Problem::new(Code::LinkCut, &[&one.ip, &other.ip]).with_nodes([one.ip, other.ip])
         }));
+        problems.extend(failover_delay_problem(view));
         problems.extend(requested_states(view));
         if let Some(problem) = dns_problem(view, own_problems) {
             // The other nodes may be healthy, so nothing is claimed about them.
@@ -148,6 +149,17 @@ fn write_problem(
             Problem::new(Code::MasterRefuses, &[&ip]).with_nodes([ip])
         }
     })
+}
+
+fn failover_delay_problem(view: &ElectionStatus) -> Option<Problem> {
+    let master = view.leadership?.master.addr.ip;
+    let problem = match view.failover_delay? {
+        FailoverDelay::SecondCopy => Problem::new(Code::MastersDie, &[&master]),
+        FailoverDelay::HungMaster(timeout) => {
+            Problem::new(Code::MastersHang, &[&master, &timeout.as_secs()])
+        }
+    };
+    Some(problem.with_nodes([master]))
 }
 
 /// The states that an operator has requested: a stop, a pause, or a move to another hive.

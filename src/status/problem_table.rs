@@ -70,6 +70,10 @@ const KILL_SCRIPT: &str = "\
     If Redis is stuck in a script, stop the script. This is harmless for the data:
     $ {redis-cli: SCRIPT KILL}
     If Redis answers UNKILLABLE, the script has already written, so wait for it if you can. Only a forced restart of Redis would end it, and that loses any data that is only in its memory.";
+const FIND_SLOW_COMMAND: &str = "\
+    Look for a slow command in the slow log. Redis answers as soon as that command has ended:
+    $ {redis-cli: SLOWLOG GET 5}
+    If there is one, change the application that sends it. If you need such commands, set `--redis-timeout` (chart value `hive.settings.redis-timeout`) above their duration, so that they cause no failover.";
 const LEAVE_PROTECTED_MODE: &str = "\
     Do not restart this Redis yet, because it may hold the only copy of the data. Make sure that a firewall or NetworkPolicy admits only trusted clients, and then turn protected mode off:
     $ {redis-cli: CONFIG SET protected-mode no}
@@ -152,7 +156,20 @@ with_cluster_problems! {
         means "The sidecar keeps requests waiting while there is no master, as it does in every failover and switchover. It forwards them as soon as there is a master, or answers with an error after `--hold-timeout`. The wait itself loses no data."
         advice ["Wait a few seconds. If clients still wait, read why in the log of the sidecar:",
             "$ {sidecar log}"]
-        because NoLeader NoLease Paused;
+        because NoLeader NoLease MastersDie Paused;
+    MastersDie "masters-die" Outage
+        says "one master has failed after another, so clients wait until a replica has copied the data from {}"
+        means "A request may be killing each Redis that runs it, and its client repeats it after every failover. The hive keeps clients away from the last Redis with the data until there is a second copy. The available mode waits for at most 30 s. The wait itself loses no data."
+        advice ["Do not restart {pod}, because it may hold the only copy of the data. Look at why the other Redis servers have ended:",
+            "$ {last exits}",
+            "If they ran out of memory, stop the application that repeats the request, usually a script or a read of a very large key. Its log shows a broken connection at the time of each failover:",
+            "$ {redis-hive} explain"]
+        see "reference/guarantees.md#repeated-failovers";
+    MastersHang "masters-hang" Outage
+        says "the master at {} hangs like the master before it, so it is only replaced after {} s without an answer"
+        means "A client is probably repeating a slow command, such as KEYS, which would block the next master too. So the hive waits for the command to end, instead of starting another failover. The wait loses no data."
+        advice [FIND_SLOW_COMMAND]
+        see "reference/guarantees.md#repeated-failovers";
     NoLease "no-lease" Outage
         says "the leader has lost its quorum: it needs the support of {} sidecars, including itself"
         means "The leader has stopped forwarding requests to the master, because the sidecars that it cannot reach might elect a second master. This loses no data, and writes resume when enough sidecars are back."
@@ -209,7 +226,7 @@ with_cluster_problems! {
         advice ["Ask the sidecar of the master what is wrong, and follow its advice:",
             "$ {redis-hive} status",
             "If that sidecar reports no problem, check that no firewall or NetworkPolicy blocks port 6379 between the two pods."]
-        because RedisBusy RedisFull RedisHangs RedisLogin RedisSilent PeerLogin;
+        because MastersHang RedisBusy RedisFull RedisHangs RedisLogin RedisSilent PeerLogin;
     WritesWait "writes-wait" Outage
         says "writes wait, because too few replicas confirm them (available: {}, needed: {})"
         means "In the durable and persistent modes, a write is acknowledged only after enough replicas have it. Until they are in sync again, clients get the error `-NOREPLICAS` or `-UNCONFIRMED`. Writes that were acknowledged earlier are not affected."
@@ -217,7 +234,7 @@ with_cluster_problems! {
             "$ {list}",
             "If all pods are running, wait until the replicas have copied the data."]
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
+        because NoLeader MastersDie WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "In the durable and persistent modes, a write is acknowledged only after a replica has confirmed it. After `--hold-timeout`, clients get the error `-UNCONFIRMED`, which means that their write may or may not survive. Writes that were acknowledged earlier are not affected."
@@ -434,10 +451,12 @@ with_cluster_problems! {
     RedisHangs "redis-hangs" Risk
         says "{} does not answer"
         means "The Redis beside this sidecar hangs or is overloaded, or the sidecar uses TLS (`--redis-tls`) and Redis does not. If this Redis is the master, a replica takes over after `--redis-timeout`, which can lose the last writes in the available mode."
-        advice ["Look for slow commands, swapping or a lack of CPU:",
+        advice [FIND_SLOW_COMMAND,
+            "Otherwise, look for swapping or a lack of CPU:",
             "$ {redis log}",
             "$ {load}",
-            "If Redis is idle, check that it uses TLS if the sidecar does."];
+            "If Redis is idle, check that it uses TLS if the sidecar does."]
+        because MastersHang;
     RedisCloses "redis-closes" Risk
         says "{} closes every connection without an answer"
         means "The sidecar cannot use its Redis. Usually Redis expects TLS and the sidecar does not use it. A Redis with TLS also behaves like this when it has reached `maxclients`. Its data is untouched."
@@ -507,7 +526,7 @@ with_cluster_problems! {
             "$ {redis-hive} status",
             "$ {redis log}",
             KILL_SCRIPT]
-        because DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy DiskFull DiskFails DiskElsewhere;
+        because MastersHang DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy DiskFull DiskFails DiskElsewhere;
     RedisElsewhere "redis-elsewhere" Risk
         says "the Redis of {} needs attention"
         means "The sidecar of {pod} cannot use its Redis, or that Redis cannot complete a full sync. It may not be able to take over if the master fails."

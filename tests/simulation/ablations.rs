@@ -11,7 +11,7 @@ use hive_simulation::world::{MS, SEC, SimConfig, World};
 
 use crate::executions::failover::{addresses_8_to_10, nine_before_ten};
 use crate::executions::{
-    empty_nodes, import, lineages, members, one_sync_replica, partitions, people,
+    empty_nodes, harmful_requests, import, lineages, members, one_sync_replica, partitions, people,
     preferred_sync_mode, quorum, sync_replicas, terms, unreadable_copies, volumes,
 };
 
@@ -476,4 +476,23 @@ volume_ablations! {
         people::a_later_volume_returns_to_a_hive_that_began_from_snapshots;
     ablation_volume_unrecorded_operation:
         durable_volumes, ablation.volume_unrecorded_operation, people::an_outage_right_after_a_restore;
+}
+
+#[test]
+fn ablation_no_failover_backoff() {
+    let ablate = |config: &mut SimConfig| config.ablation.no_failover_backoff = true;
+    for configure in [default_config, one_sync_replica] {
+        assert_caught_by_scenario(
+            3,
+            configure,
+            ablate,
+            harmful_requests::a_request_kills_six_masters,
+        );
+    }
+    assert_caught_by_scenario(
+        3,
+        default_config,
+        ablate,
+        harmful_requests::a_slow_request_is_repeated,
+    );
 }

@@ -208,6 +208,7 @@ impl AnnotatingReader<'_> {
             })?,
             counts_stored_copies: self.bool("counts_stored_copies")?,
             started_from: self.option("started_from", Self::position)?,
+            awaits_second_copy: self.bool("awaits_second_copy")?,
         })
     }
 

@@ -130,7 +130,7 @@ impl Facts {
     }
 
     /// Whether a replica is in sync under this leader.
-    fn has_in_sync_replica(&self, leadership: &Leadership) -> bool {
+    pub(crate) fn has_in_sync_replica(&self, leadership: &Leadership) -> bool {
         // A node whose Redis does not answer keeps reporting its last state, which may have been in
         // sync with an earlier master.
         let followers =

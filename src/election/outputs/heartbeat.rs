@@ -154,6 +154,7 @@ impl Election {
             data_set: facts.data_set_state(),
             counts_stored_copies: !facts.settings.waits_for_all_volumes,
             started_from: facts.started_from(),
+            awaits_second_copy: facts.role.is_leader() && self.backoff.holds_clients(facts),
             backup_offer: Some(self.operations.backup_offer()),
         }
     }

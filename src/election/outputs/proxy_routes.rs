@@ -99,12 +99,15 @@ struct MasterReading {
 
 impl Election {
     /// Routes clients to the master of this leadership, or holds them if a switchover, a split
-    /// brain or missing replicas require it.
+    /// brain, missing replicas or repeated failovers require it.
     ///
     /// Clients never return to an older epoch. If this node has already forwarded in a later one,
     /// they are held until the leader continues in a new epoch (rule 5).
     pub(crate) fn open_route(&mut self, leadership: Leadership) {
-        if !self.routing.try_advance_epoch(leadership.epoch) {
+        self.backoff.refresh(&self.facts, &self.sync, &leadership);
+        if !self.routing.try_advance_epoch(leadership.epoch)
+            || self.backoff.holds_clients(&self.facts)
+        {
             return self.set_route(Route::Hold);
         }
         let (epoch, Master { addr: master, run_id, replid, .. }) =

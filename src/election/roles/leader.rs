@@ -103,13 +103,20 @@ impl Election {
     }
 
     fn refresh_move_reasons(&mut self) -> Option<Vec<MoveReason>> {
-        let Election { facts, sync, pause, recorder, reach, role, .. } = self;
+        let Election { facts, sync, pause, recorder, reach, backoff, role, .. } = self;
         if !pause.is_on() && role.switchover().is_none() {
             reach.refresh(facts, sync);
         }
         let (is_switching, leader) = (role.switchover_may_have_demoted(), role.leader_mut()?);
-        leader.move_reasons =
-            master_move::reasons(facts, sync, recorder, reach, is_switching, leader.first_seq);
+        leader.move_reasons = master_move::reasons(
+            facts,
+            sync,
+            recorder,
+            reach,
+            backoff,
+            is_switching,
+            leader.first_seq,
+        );
         Some(leader.move_reasons.clone())
     }
 

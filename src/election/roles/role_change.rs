@@ -153,6 +153,7 @@ impl Election {
             it.leader == self.facts.settings.me && it.master.run_id == leadership.master.run_id
         };
         let must_resume = before.is_some_and(has_paused) && self.lease.is_expired(&self.facts);
+        self.backoff.record_master(&self.facts, &leadership.master);
         self.transition(Role::Following, Some(leadership), TransitionReason::LeaderHeard);
         if must_resume && !self.facts.has_local_master() {
             self.order_master(RedisOrder::ResumeWrites);
@@ -217,6 +218,7 @@ impl Election {
         }
         self.event_log.end_wait();
         let state = LeaderState::new(self.heartbeats.next_seq(), election_timestamp);
+        self.backoff.record_master(&self.facts, &master);
         self.transition(Role::Leading(Box::new(state)), Some(leadership), transition);
         self.hold.reset();
         self.reach.forget_follower();

@@ -11,7 +11,8 @@ use crate::facts::Facts;
 use crate::facts::step_downs::CopyKey;
 use crate::facts::terms::is_complete_replica;
 use crate::rules::{
-    ReachTracker, Recorder, Succession, SyncReplicas, compat, ranking, stored_copy, successor,
+    FailoverBackoff, ReachTracker, Recorder, Succession, SyncReplicas, compat, ranking,
+    stored_copy, successor,
 };
 use crate::timers::NEW_REPLICA_TIMEOUT;
 use crate::{Cause, DataCopy, Master, NodeId, NodeRole, RedisRole, ReplicationInfo, Term};
@@ -70,12 +71,13 @@ pub(crate) fn reasons(
     sync: &SyncReplicas,
     recorder: &Recorder,
     reach: &ReachTracker,
+    backoff: &FailoverBackoff,
     is_switching: bool,
     first_seq: u64,
 ) -> Vec<MoveReason> {
     let is_local = facts.has_local_master();
     let reasons = [
-        loss_reason(facts, is_switching).map(MoveReason::Lost),
+        loss_reason(facts, backoff, is_switching).map(MoveReason::Lost),
         find_restored_peer(facts, sync).map(MoveReason::Restore),
         find_better_copy(facts, sync, first_seq).map(MoveReason::BetterCopy),
         facts.role.is_stopping().then_some(MoveReason::Stopping),
@@ -164,10 +166,10 @@ fn is_awaiting_replica(facts: &Facts) -> bool {
 
 /// Why the master counts as lost; `None` if it does not (rule 4.8). If somebody else has
 /// demoted it, the leader steps down and does not promote it again.
-fn loss_reason(facts: &Facts, is_switching: bool) -> Option<String> {
+fn loss_reason(facts: &Facts, backoff: &FailoverBackoff, is_switching: bool) -> Option<String> {
     let leadership = facts.role.own_leadership()?;
     let Master { addr, run_id, .. } = leadership.master;
-    let is_overdue = |since| facts.elapsed(since) >= facts.settings.redis_timeout;
+    let is_overdue = |since| facts.elapsed(since) >= backoff.redis_timeout(facts);
     // A running switchover demotes the master too, which does not count. A master whose data another
     // hive has taken over always counts.
     let is_demoted = |info: ReplicationInfo| {
@@ -221,8 +223,9 @@ mod tests {
         let (sync, recorder) = (SyncReplicas::default(), Recorder::default());
         facts.join_leader(1);
         facts.local.record_info(replication_info(1, Some(2)), facts.now());
-        let reach = ReachTracker::default();
-        let reasons = |is_switching| reasons(&facts, &sync, &recorder, &reach, is_switching, 0);
+        let (reach, backoff) = (ReachTracker::default(), FailoverBackoff::default());
+        let reasons =
+            |is_switching| reasons(&facts, &sync, &recorder, &reach, &backoff, is_switching, 0);
         assert_eq!(reasons(true), [MoveReason::LowPriority]);
         assert_eq!(reasons(false)[0].cause(), Cause::RedisLost);
     }

@@ -307,6 +307,7 @@ fn starting_heartbeat() -> Heartbeat {
         data_set: None,
         counts_stored_copies: false,
         started_from: None,
+        awaits_second_copy: false,
     }
 }
 
@@ -409,6 +410,7 @@ fn leader_heartbeat() -> Heartbeat {
             offset: 2_048,
             epoch: Epoch(4),
         }),
+        awaits_second_copy: true,
         data_set: Some(hive_election::DataSetState {
             writes: hive_election::WriteLevel::Confirmed,
             held_back: Some(HexId([0x7a; 20])),

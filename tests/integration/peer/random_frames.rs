@@ -165,6 +165,7 @@ impl FrameGenerator {
             }),
             counts_stored_copies: self.bool(),
             started_from: self.option(Self::position),
+            awaits_second_copy: self.bool(),
             data_set: self.option(|it| {
                 use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
                 let writes = [Unwritten, Written, Confirmed][it.u32() as usize % 3];

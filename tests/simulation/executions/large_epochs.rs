@@ -55,6 +55,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         data_set: None,
         counts_stored_copies: false,
         started_from: None,
+        awaits_second_copy: false,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),

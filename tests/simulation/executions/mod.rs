@@ -10,6 +10,7 @@ pub mod address_reuse;
 pub mod empty_nodes;
 pub mod failover;
 pub mod freezes;
+pub mod harmful_requests;
 pub mod import;
 pub mod large_epochs;
 pub mod lasting_faults;

@@ -40,7 +40,7 @@ impl Server {
 pub struct SimRedis {
     pub alive: bool,
     pub generation: u32,
-    pub(crate) frozen: bool,
+    pub frozen: bool,
     /// Until when a script makes it answer `-BUSY`.
     pub(crate) busy_until: Micros,
     pub run_id: HexId,

@@ -1,0 +1,153 @@
+//! A request kills or blocks each master that runs it, and its client repeats it (ELECTION 4.12).
+
+use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
+use hive_simulation::world::{MS, Micros, SEC, World};
+use hive_status::problem::Code;
+
+use crate::executions::one_sync_replica;
+
+/// The working master to which any sidecar forwards its clients.
+fn served_master(w: &World) -> Option<usize> {
+    let works = |host: usize| w.is_master(host) && !w.hosts[host].redis.frozen;
+    (A..=C).find(|master| works(*master) && (A..=C).any(|host| w.routes_to(host, *master)))
+}
+
+fn wait_for_served_master(w: &mut World, timeout: Micros) -> usize {
+    w.expect(timeout, "clients reach a master", |w| served_master(w).is_some());
+    served_master(w).expect("the test waited for it")
+}
+
+/// Kills two masters as soon as clients reach them, and returns their hosts.
+fn kill_two_masters(w: &mut World) -> [usize; 2] {
+    w.write_some(A, 30);
+    w.expect(SEC, "all copies are equal", World::copies_equal);
+    [(); 2].map(|()| {
+        let master = wait_for_served_master(w, 2 * SEC);
+        w.crash_redis(master);
+        master
+    })
+}
+
+fn assert_all_report(w: &mut World, code: Code) {
+    for host in A..=C {
+        let problems = w.read_status(host);
+        assert_eq!(problems[0].problem.code, code, "{problems:?}");
+    }
+}
+
+pub fn a_request_kills_six_masters(w: &mut World) {
+    if w.config.sync_replicas > 0 {
+        w.start_sync_hive()
+    } else {
+        w.start_hive()
+    }
+    let [first, second] = kill_two_masters(w);
+    let expected = w.data(A + B + C - first - second);
+    for _ in 0..4 {
+        w.run_until(10 * SEC, |w| served_master(w).is_some());
+        if served_master(w).is_none() {
+            for host in A..=C {
+                if !w.hosts[host].redis.alive {
+                    w.start_redis(host);
+                }
+            }
+        }
+        let master = wait_for_served_master(w, 15 * SEC);
+        w.crash_redis(master);
+    }
+    for host in A..=C {
+        if !w.hosts[host].redis.alive {
+            w.start_redis(host);
+        }
+    }
+    w.assert_converges_to(15 * SEC, expected);
+}
+
+#[test]
+fn a_request_that_kills_each_master_leaves_the_data() {
+    run_scenario(3, one_sync_replica, a_request_kills_six_masters);
+    run_scenario(3, default_config, a_request_kills_six_masters);
+}
+
+#[test]
+fn the_available_mode_serves_from_its_last_copy_after_30_seconds() {
+    run_on_hive(3, default_config, |w| {
+        kill_two_masters(w);
+        w.assert_always(29 * SEC, "clients are held", |w| served_master(w).is_none());
+        assert_all_report(w, Code::MastersDie);
+        wait_for_served_master(w, 2 * SEC);
+    });
+}
+
+#[test]
+fn the_last_node_waits_for_no_other_copy() {
+    run_on_hive(3, default_config, |w| {
+        w.write_some(A, 30);
+        for _ in 0..2 {
+            let master = wait_for_served_master(w, 2 * SEC);
+            w.run_for(SEC);
+            w.crash_node(master);
+        }
+        wait_for_served_master(w, 2 * SEC);
+    });
+}
+
+#[test]
+fn a_death_is_forgotten_after_ten_minutes() {
+    run_on_hive(3, default_config, |w| {
+        w.write_some(A, 30);
+        w.crash_redis(A);
+        w.run_for(602 * SEC);
+        let master = wait_for_served_master(w, MS);
+        w.crash_redis(master);
+        wait_for_served_master(w, SEC);
+    });
+}
+
+/// Blocks the first master until it has been replaced, and returns its successor.
+fn replace_hung_master(w: &mut World) -> usize {
+    w.freeze_redis(A, 12 * SEC);
+    wait_for_served_master(w, 10 * SEC)
+}
+
+pub fn a_slow_request_is_repeated(w: &mut World) {
+    w.start_hive();
+    let successor = replace_hung_master(w);
+    for _ in 0..6 {
+        w.freeze_redis(successor, 12 * SEC);
+        w.run_for(11 * SEC);
+        assert!(w.leads(successor));
+        assert_all_report(w, Code::MastersHang);
+        w.run_for(2 * SEC);
+    }
+    w.assert_converges_without_loss(5 * SEC);
+}
+
+#[test]
+fn a_slow_request_causes_one_failover() {
+    run_scenario(3, default_config, a_slow_request_is_repeated);
+}
+
+#[test]
+fn a_successor_that_hangs_for_good_is_replaced_a_minute_later() {
+    run_on_hive(3, default_config, |w| {
+        let successor = replace_hung_master(w);
+        w.freeze_redis(successor, 100 * SEC);
+        w.assert_always(66 * SEC, "the hive waits", |w| served_master(w).is_none());
+        wait_for_served_master(w, 4 * SEC);
+    });
+}
+
+#[test]
+fn a_hung_successor_is_replaced_as_usual_after_a_calm_minute_or_without_its_sidecar() {
+    run_on_hive(3, default_config, |w| {
+        let mut master = replace_hung_master(w);
+        w.run_for(61 * SEC);
+        for end_sidecar in [|_: &mut World, _| {}, World::stop_sidecar, World::crash_sidecar] {
+            w.freeze_redis(master, 12 * SEC);
+            end_sidecar(w, master);
+            master = wait_for_served_master(w, 10 * SEC);
+            w.run_for(15 * SEC);
+        }
+    });
+}
