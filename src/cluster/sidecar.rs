@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
 use hive_discovery::{Discovery, LookupOutcome, ServiceState};
-use hive_redis::UserSync;
 use hive_redis::client::RedisConnection;
+use hive_redis::{UserSync, shut_down_if_busy};
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
 use hive_status::problem::{Code, Problem};
 use hive_status::timestamp_now;
@@ -34,6 +34,8 @@ use crate::status::LocalKnowledge;
 const REDIRECT_TIME: Duration = Duration::from_secs(2);
 /// The limit of that stay, because some clients never refresh.
 const MAX_REDIRECT_TIME: Duration = Duration::from_secs(20);
+/// How long a script may delay the stop of a master. It is the default `--redis-timeout` of a hive.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(7);
 /// How often the cause of a wait is looked for, which costs a login at the master.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(2);
 /// A wait of a start or a resize is shown as a problem only after this time. Kubernetes can need
@@ -162,11 +164,22 @@ impl Sidecar {
     async fn run(mut self) {
         let mut dispensable_since = None;
         let (mut redirects, mut redirected_at) = (None, Instant::now());
+        let mut last_answer = None;
         loop {
             let now = Instant::now();
             let me = self.turn().await;
+            if me.redis != RedisState::Silent {
+                last_answer = me.server().map(|it| (now, it.replid.clone(), it.offset));
+            }
             let stop_time = *self.stopping.borrow();
             if let Some(stop_time) = stop_time.filter(|_| me.stopping) {
+                if let Some((since, replid, offset)) = &mut last_answer
+                    && stop_time.max(*since).elapsed() >= SCRIPT_TIMEOUT
+                    && self.is_replicated(replid.as_deref(), *offset)
+                {
+                    *since = now;
+                    shut_down_if_busy(self.redis.local_connector(true)).await;
+                }
                 let may_stop = self.last_decision.may_stop;
                 dispensable_since = may_stop.then(|| dispensable_since.unwrap_or(now));
                 if let Some(since) = dispensable_since {
@@ -192,6 +205,12 @@ impl Sidecar {
             }
             pause(now + TURN, self.redis.connection().filter(|_| me.server().is_some())).await;
         }
+    }
+
+    /// Whether a node that stays has this stream up to this offset.
+    fn is_replicated(&self, replid: Option<&str>, offset: u64) -> bool {
+        let staying = self.peers.reports().into_iter().filter(|report| !report.stopping);
+        staying.filter_map(Report::server).any(|it| it.has_reached(replid, offset))
     }
 
     async fn turn(&mut self) -> Report {

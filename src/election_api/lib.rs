@@ -339,6 +339,8 @@ pub enum Action {
     SetMinReplicas { target: Target, run_id: RunId, replicas: u32 },
     /// Close the links of all replicas of the local Redis that receive a full sync or wait for one.
     EndFullSyncs,
+    /// End the local Redis if a script keeps it busy.
+    ShutDownIfBusy,
     /// Store this metadata in a Redis, before any later order is executed there. Later metadata
     /// replaces earlier metadata.
     StoreMetadata { target: Target, run_id: RunId, metadata: StoredMetadata },

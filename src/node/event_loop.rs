@@ -310,6 +310,7 @@ impl Node {
                 self.redis.fence(master, to);
             }
             Action::EndFullSyncs => self.redis.end_full_syncs(),
+            Action::ShutDownIfBusy => self.redis.shut_down_if_busy(),
             Action::LiftFence => self.redis.lift_fence(),
             Action::Probe(addr) if addr == self.local_redis => self.redis.probe_own_address(addr),
             Action::Probe(addr) => self.redis.probe(addr),

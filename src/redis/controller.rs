@@ -255,6 +255,12 @@ impl RedisController {
         }
     }
 
+    pub fn shut_down_if_busy(&self) {
+        if let Some(endpoint) = self.settings.local.clone() {
+            self.spawn(crate::shut_down_if_busy(self.settings.connector(endpoint, "stop-")));
+        }
+    }
+
     /// Sets whether markers are reported. A node that cannot confirm them saves their `INFO`.
     pub fn set_reports_markers(&self, enabled: bool) {
         self.reports_markers.store(enabled, Ordering::Relaxed);

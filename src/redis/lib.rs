@@ -19,6 +19,7 @@
 //! | [`client`] | connections, credentials and TLS |
 //! | `timing` | timeouts and intervals |
 
+mod busy_script;
 pub mod client;
 mod config;
 mod connection_task;
@@ -41,6 +42,7 @@ mod timing;
 mod unreadable_format;
 mod volume;
 
+pub use busy_script::shut_down_if_busy;
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
 pub use diagnostics::{BootFenceState, LocalRedisStatus, RedisClientCounts, VolumeStatus};

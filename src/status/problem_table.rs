@@ -67,9 +67,12 @@ const FINISH_ROLLOUT: &str = "\
 const RESTART_IN_TURN: &str = "\
     Unless your change has already started a rollout, restart the pods one at a time, each Redis together with its sidecar. Before each restart, wait until all replicas are in sync.";
 const KILL_SCRIPT: &str = "\
-    If Redis is stuck in a script, stop the script. This is harmless for the data:
+    If Redis is stuck in a script, stop the script. For a function, use FUNCTION KILL. This is harmless for the data:
     $ {redis-cli: SCRIPT KILL}
-    If Redis answers UNKILLABLE, the script has already written, so wait for it if you can. Only a forced restart of Redis would end it, and that loses any data that is only in its memory.";
+    If Redis answers UNKILLABLE, the script has already written, and only the end of this Redis stops it. First check that the Redis of every other pod is running, because without a volume this Redis loses its data:
+    $ {list}
+    Then shut this Redis down. It restarts, a replica takes over, and the writes of the script are dropped. The durable and persistent modes lose no acknowledged write. The available mode and Redis Cluster lose the writes that had not reached a replica when the script began:
+    $ {redis-cli: SHUTDOWN NOSAVE}";
 const FIND_SLOW_COMMAND: &str = "\
     Look for a slow command in the slow log. Redis answers as soon as that command has ended:
     $ {redis-cli: SLOWLOG GET 5}

@@ -211,7 +211,7 @@ impl LocalRedis {
             .then(|| Problem::new(Code::ClusterIoThreads, &[&self.io_threads, error]))
     }
 
-    fn local_connector(&self, open: bool) -> Connector {
+    pub fn local_connector(&self, open: bool) -> Connector {
         let NodeSettings { cluster, redis_ip, side_port, .. } = &*self.settings;
         let port = if open { cluster.redis_port } else { *side_port };
         connector(SocketAddr::new(*redis_ip, port), &self.access)

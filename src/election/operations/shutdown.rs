@@ -30,6 +30,8 @@ pub(crate) struct ShutdownState {
     stay_reason: Option<StayReason>,
     /// Why the last switchover could not begin; empty if it has begun.
     switchover_refusal: String,
+    /// Since when the local master has been busy, or when it was last told to shut down.
+    busy_since: Option<Time>,
     is_leaving: bool,
     may_exit: bool,
     /// When the driver first called [`Election::confirm_exit`] after the last [`Action::Exit`].
@@ -71,6 +73,7 @@ impl Election {
             self.report_now(EventKind::SwitchoverStep, "is stopping");
         }
         self.record_copy_progress(now);
+        self.shut_down_busy_master(now);
         if self.role.leader().is_some_and(|leader| leader.must_move(&MoveReason::Stopping))
             && !self.is_auto_switchover_blocked()
         {
@@ -95,6 +98,22 @@ impl Election {
                 self.block_exit(reason);
             }
             overdue => self.allow_exit(overdue.map(|it| it.describe()).unwrap_or_default()),
+        }
+    }
+
+    /// A script prevents a switchover, and gets `--redis-timeout` to finish.
+    fn shut_down_busy_master(&mut self, now: Time) {
+        let (facts, local) = (&self.facts, &self.facts.local);
+        let is_busy = facts.has_local_master()
+            && !(local.is_responsive() || local.is_gone() || local.silent_since().is_some());
+        let since = self.shutdown.busy_since.unwrap_or(now);
+        self.shutdown.busy_since = is_busy.then_some(since);
+        if is_busy
+            && now.since(since) >= facts.settings.redis_timeout
+            && stop_obstacles::can_replace_busy_master(facts, &self.sync, &self.pause)
+        {
+            self.shutdown.busy_since = Some(now);
+            self.actions.push(Action::ShutDownIfBusy);
         }
     }
 

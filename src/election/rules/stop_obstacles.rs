@@ -410,6 +410,27 @@ pub(crate) fn quorum_needed_reason(
     })
 }
 
+/// Whether the others have the acknowledged writes of the local master, and can elect a successor. A
+/// busy master sends nothing, so its replicas may have lost their links, and are then not in sync.
+pub(crate) fn can_replace_busy_master(
+    facts: &Facts,
+    sync: &SyncReplicas,
+    pause: &PauseState,
+) -> bool {
+    let Some(own) = facts.local.info() else { return false };
+    let has_all = |copy: DataCopy| {
+        copy.is_complete() && copy.info.replid == own.replid && copy.offset >= own.offset
+    };
+    let holders = facts.reachable().filter(|(_, peer, it)| {
+        let stays = facts.is_heard_since_wake(peer) && it.redis_responsive && !it.stopping;
+        stays && it.copy.is_some_and(has_all) && it.sync.copy.counts()
+    });
+    // The last `INFO` lacks the newest writes. One of so many copies has each confirmed one (rule 8.3).
+    let tolerated = sync.tolerated_losses().min(sync.copies_needed(facts)) as usize;
+    let needed = facts.data_member_count().saturating_sub(tolerated);
+    !pause.is_on() && holders.count() >= if sync.is_enabled() { needed.max(1) } else { 1 }
+}
+
 pub(crate) fn has_other_in_sync_copy(facts: &Facts, since: Time) -> bool {
     peers_that_keep_a_copy(facts, since).next().is_some()
 }

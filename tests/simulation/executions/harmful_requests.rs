@@ -1,5 +1,6 @@
 //! A request kills or blocks each master that runs it, and its client repeats it (ELECTION 4.12).
 
+use hive_simulation::network::Ports;
 use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, Micros, SEC, World};
 use hive_status::problem::Code;
@@ -10,6 +11,10 @@ use crate::executions::one_sync_replica;
 fn served_master(w: &World) -> Option<usize> {
     let works = |host: usize| w.is_master(host) && !w.hosts[host].redis.frozen;
     (A..=C).find(|master| works(*master) && (A..=C).any(|host| w.routes_to(host, *master)))
+}
+
+fn start(w: &mut World) {
+    if w.config.sync_replicas > 0 { w.start_sync_hive() } else { w.start_hive() }
 }
 
 fn wait_for_served_master(w: &mut World, timeout: Micros) -> usize {
@@ -36,11 +41,7 @@ fn assert_all_report(w: &mut World, code: Code) {
 }
 
 pub fn a_request_kills_six_masters(w: &mut World) {
-    if w.config.sync_replicas > 0 {
-        w.start_sync_hive()
-    } else {
-        w.start_hive()
-    }
+    start(w);
     let [first, second] = kill_two_masters(w);
     let expected = w.data(A + B + C - first - second);
     for _ in 0..4 {
@@ -150,4 +151,40 @@ fn a_hung_successor_is_replaced_as_usual_after_a_calm_minute_or_without_its_side
             w.run_for(15 * SEC);
         }
     });
+}
+
+#[test]
+fn a_stopping_master_with_an_endless_script_is_replaced_without_a_loss() {
+    for configure in [default_config, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            start(w);
+            w.start_writers();
+            w.run_for(SEC);
+            w.run_slow_script(A, 600 * SEC);
+            w.run_up_to(70 * SEC);
+            w.stop_sidecar(A);
+            w.expect(9 * SEC, "a replica takes over", |w| served_master(w) > Some(A));
+            let master = wait_for_served_master(w, MS);
+            assert_eq!(w.history.lost(w.data(master)), 0);
+        });
+    }
+}
+
+/// In the durable mode, the missing replica may be the one that has confirmed the last write.
+#[test]
+fn a_busy_master_keeps_running_while_it_may_have_the_only_copy_of_a_write() {
+    for configure in [default_config, one_sync_replica] {
+        run_scenario(3, configure, |w| {
+            start(w);
+            w.partition(A, C, Ports::Redis);
+            w.write_some(A, 1);
+            if w.config.sync_replicas == 0 {
+                w.run_for(SEC);
+            }
+            w.run_slow_script(A, 600 * SEC);
+            w.crash_redis(B);
+            w.stop_sidecar(A);
+            w.assert_always(30 * SEC, "the master runs", |w| w.is_master(A));
+        });
+    }
 }

@@ -556,6 +556,11 @@ impl World {
             }
             Action::Fence { master, to } => self.send_fence(host, master, to),
             Action::EndFullSyncs => self.end_full_syncs(host),
+            Action::ShutDownIfBusy => {
+                if self.hosts[host].redis.is_busy(self.now) && !self.hosts[host].redis.frozen {
+                    self.crash_redis(host);
+                }
+            }
             Action::LiftFence => sidecar.fence = None,
             Action::Probe(addr) => {
                 *self.invariants.probes.entry((host, addr)).or_default() += 1;
