@@ -94,7 +94,13 @@ impl ResyncSupervisor {
             Some(name) => parse_replica_addr(name),
             None => info.replication.upstream,
         };
-        if let Some(remote) = query_remote_info(context, addr).await {
+        let reply = query_remote(context, addr).await;
+        // A master with a script refuses a full sync before it forks, and a backoff would outlast the script.
+        if failure.replica.is_none() && matches!(reply, Some(RedisReply::Busy(_))) {
+            self.tracker.local = LocalReplicaTracker::default();
+            return;
+        }
+        if let Some(remote) = reply.and_then(parse_info) {
             let (replica, master) =
                 if failure.replica.is_some() { (&remote, info) } else { (info, &remote) };
             if !can_load_from(replica, master)
@@ -169,10 +175,19 @@ pub(crate) async fn query_remote_info(
     context: &mut TaskContext,
     addr: Option<RedisAddr>,
 ) -> Option<RedisInfo> {
+    parse_info(query_remote(context, addr).await?)
+}
+
+fn parse_info(reply: RedisReply) -> Option<RedisInfo> {
+    let RedisReply::Text(text) = reply else { return None };
+    RedisInfo::parse(&text).ok()
+}
+
+async fn query_remote(context: &mut TaskContext, addr: Option<RedisAddr>) -> Option<RedisReply> {
     let connector = context.connector_to(addr?, "version");
     let query = Box::pin(connector.connect_and_info());
     match context.wait_until(Instant::now() + REPLY_TIMEOUT.get() / 2, query).await {
-        WaitResult::Done(Ok((_, RedisReply::Text(text)))) => RedisInfo::parse(&text).ok(),
+        WaitResult::Done(Ok((_, reply))) => Some(reply),
         _ => None,
     }
 }
