@@ -290,6 +290,7 @@ impl Sidecar {
             report.add_wait(&wait);
         }
         self.add_warnings(&mut report, shards_error).await;
+        self.redis.load.add_to(&mut report);
         report
     }
 
@@ -324,7 +325,7 @@ impl Sidecar {
             None => Vec::new(),
         };
         let master = report.server().filter(|it| it.open && it.table.myself.has_slots());
-        let refusal = master.and_then(|it| it.refusal).map(Refusal::problem);
+        let refusal = master.and_then(|it| it.refusal).filter(|it| !self.redis.load.explains(*it));
         let (expiring, credentials): (Vec<_>, Vec<_>) =
             self.redis.credential_problems().partition(|it| it.code == Code::CertificateEnds);
         let users = self.users.as_ref().and_then(UserSync::problem);
@@ -337,7 +338,7 @@ impl Sidecar {
             .chain(volume.and_then(|it| it.problem(&report.member)))
             .collect();
         let settings: Vec<Problem> =
-            refusal.into_iter().chain(login).chain(unsafe_settings).collect();
+            refusal.map(Refusal::problem).into_iter().chain(login).chain(unsafe_settings).collect();
         let notes: Vec<Problem> = expiring
             .into_iter()
             .chain(volume.and_then(LocalVolume::note))

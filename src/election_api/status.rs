@@ -270,6 +270,12 @@ string_enum! {
         Rescued = "rescued",
         /// Redis cannot read the format of its master's full sync.
         Format = "format",
+        /// The buffers of clients have recently taken too much memory in Redis.
+        ClientMemory = "client_memory",
+        /// Redis has ended more than once within minutes.
+        Restarts = "restarts",
+        /// Full syncs from this Redis fail, although its buffer for replicas is as large as is safe.
+        SyncBuffer = "sync_buffer",
     }
 }
 
@@ -362,7 +368,7 @@ mod tests {
         for (index, problem) in NodeProblem::ALL.into_iter().enumerate() {
             assert_eq!([problem].into_iter().collect::<NodeProblems>(), NodeProblems(1 << index));
         }
-        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0x1fff));
+        assert_eq!(NodeProblem::ALL.into_iter().collect::<NodeProblems>(), NodeProblems(0xffff));
     }
 
     #[test]
@@ -371,12 +377,12 @@ mod tests {
         assert_eq!(flags, NodeProblems(0xf_0000));
         assert_eq!(flags.iter().count(), 0);
         assert!(flags.backup_flags().eq(BackupFlag::ALL));
-        assert_eq!(NodeProblems(0x1fff).backup_flags().count(), 0);
+        assert_eq!(NodeProblems(0xffff).backup_flags().count(), 0);
     }
 
     #[test]
     fn bits_of_a_newer_version_are_ignored() {
-        let newer = NodeProblems(!0xf_1fff);
+        let newer = NodeProblems(!0xf_ffff);
         assert_eq!(newer.iter().count(), 0);
         assert_eq!(newer.backup_flags().count(), 0);
         assert!(NodeProblem::ALL.into_iter().all(|problem| !newer.contains(problem)));

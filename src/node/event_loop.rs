@@ -35,6 +35,7 @@ use super::maxclients_budget::{ConnectionBudget, SharedConnections, free_connect
 use super::metrics::MetricsCollector;
 use super::pending_requests::PendingRequests;
 use super::read_endpoint::{LocalCopyState, ReadEndpoint};
+use super::refused_clients::RefusedClients;
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::{DRAIN_POLL_INTERVAL, Shutdown, ShutdownPhase};
 use super::status::StatusBuilder;
@@ -85,6 +86,7 @@ pub(super) struct Node {
     /// The proxy of the write endpoint.
     pub proxy: Proxy,
     pub budget: ConnectionBudget,
+    pub refused_clients: RefusedClients,
     pub read_endpoint: Option<ReadEndpoint>,
     /// Sends routes to application proxies (`redis-hive proxy`).
     pub route_publisher: RoutePublisher,
@@ -439,6 +441,7 @@ impl Node {
             dns: self.discovery.service_states(),
             transitions: self.journal.recent_entries(),
             refused_peers: self.peers.rejected_addresses(),
+            refused_clients: self.refused_clients.problem(),
             secret_problem: self.keyring.problem(),
             synced_run_id: self.synced_run_id,
             dataset: self.dataset.report(self.standby.primary_site()),
@@ -463,6 +466,7 @@ impl Node {
             proxy_count: if reads_use_master { 2 * node_count } else { node_count },
         };
         self.budget.limit_clients(&self.proxy, shared);
+        self.refused_clients.update(&self.proxy, shared, redis_status);
         if let Some(read_endpoint) = &mut self.read_endpoint {
             read_endpoint.update_client_limit(if reads_use_master {
                 shared

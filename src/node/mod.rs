@@ -28,6 +28,7 @@ mod pending_requests;
 mod problem_log;
 mod problems;
 mod read_endpoint;
+mod refused_clients;
 mod sentinel;
 mod shutdown;
 mod start;

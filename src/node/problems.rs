@@ -91,6 +91,12 @@ impl ProblemDetector {
             (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
             (NodeProblem::Writes, snapshot.view.is_refusing_master(write_facts(snapshot))),
             (NodeProblem::Disk, !self.disk_problems(redis_status).is_empty()),
+            (NodeProblem::ClientMemory, redis_status.client_memory.is_some()),
+            (NodeProblem::Restarts, redis_status.keeps_restarting),
+            (
+                NodeProblem::SyncBuffer,
+                redis_status.problems.iter().any(|it| it.code == Code::SyncBufferLimit),
+            ),
             (NodeProblem::Format, redis_status.problems.iter().any(is_own_format)),
             (NodeProblem::Rescued, redis_status.volume.iter().any(|it| it.kept().next().is_some())),
         ];
@@ -123,6 +129,7 @@ impl ProblemDetector {
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
+        problems.extend(snapshot.refused_clients.clone());
         problems.extend(self.disk_problems(&snapshot.redis));
         let kept = snapshot.redis.volume.iter().flat_map(VolumeStatus::kept);
         problems
@@ -155,6 +162,7 @@ fn write_facts(snapshot: &NodeSnapshot) -> WriteFacts {
     let connected = redis.replica_ack_ages.iter().filter(|(_, age)| *age <= MAX_REPLICA_SILENCE);
     WriteFacts {
         redis_refuses: redis.problems.iter().any(is_refusal)
+            || redis.memory.is_full()
             || volume.is_some_and(|volume| volume.write_fails),
         connected_replicas: redis.good_replicas.unwrap_or(connected.count() as u32),
         min_replicas: redis.min_replicas,
@@ -178,7 +186,8 @@ fn peer_login_problem(view: &ElectionStatus, redis_status: &LocalRedisStatus) ->
 fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item = Problem> {
     let flags = redis_status.missing_flags.iter();
     let flags = flags.map(|flag| Problem::new(Code::MissingFlag, &[flag]));
-    redis_status.problems.iter().chain(&redis_status.warnings).cloned().chain(flags)
+    let found = redis_status.problems.iter().chain(&redis_status.warnings);
+    found.chain(&redis_status.client_memory).cloned().chain(flags)
 }
 
 fn disk_problems(volume: &VolumeStatus, me: IpAddr, now: Instant) -> Vec<Problem> {

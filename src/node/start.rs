@@ -35,6 +35,7 @@ use super::maxclients_budget::ConnectionBudget;
 use super::metrics::MetricsCollector;
 use super::pending_requests::PendingRequests;
 use super::read_endpoint::ReadEndpoint;
+use super::refused_clients::RefusedClients;
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::{Shutdown, keep_quorum_timeout};
 use super::status::StatusBuilder;
@@ -186,6 +187,7 @@ impl Node {
             route_publisher,
             app_proxy_connections,
             markers,
+            refused_clients: RefusedClients::default(),
             budget: ConnectionBudget::default(),
             dataset,
             standby: StandbyGate::new(config.standby.as_ref().map(|standby| standby.of.clone())),

@@ -15,7 +15,7 @@ use hive_redis::{LocalRedisStatus, MemoryInfo};
 use hive_status::advice::{Installation, KnownNode, Platform};
 use hive_status::hive_problems::is_stopping;
 use hive_status::node_names::{NodeDirectory, NodeNames};
-use hive_status::problem::{Code, DiagnosedProblem, sort_by_cause};
+use hive_status::problem::{Code, DiagnosedProblem, sort_by_cause, take_warnings};
 use hive_status::{
     Diagnosis, DiskStatus, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
     ReadEndpointStatus, Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
@@ -136,6 +136,7 @@ impl StatusBuilder {
             dns: None,
             problems: Vec::new(),
             diagnosis: Vec::new(),
+            warnings: Vec::new(),
             troubles: Vec::new(),
             disk: None,
             backup: None,
@@ -156,7 +157,8 @@ impl StatusBuilder {
         let view = &snapshot.view;
         let leadership = view.leadership;
         let own_problems = self.detector.own_problems(&snapshot);
-        let problems = sort_by_cause(self.detector.all_problems(&snapshot, own_problems));
+        let mut problems = sort_by_cause(self.detector.all_problems(&snapshot, own_problems));
+        let warnings = take_warnings(&mut problems);
         let names: Vec<_> = view.peers.iter().map(|it| (it.node.ip, peer_names(it))).collect();
         let known = self.known_nodes(view);
         let others = names.iter().map(|(ip, names)| (*ip, names));
@@ -167,11 +169,11 @@ impl StatusBuilder {
             ..peer_status(view, peer)
         });
         let peers: Vec<_> = peers.collect();
-        let diagnosis: Vec<_> = problems
-            .iter()
-            .map(|it| self.installation.diagnose(it, &known))
-            .map(|it| Diagnosis { text: directory.insert_names(&it.text), ..it })
-            .collect();
+        let diagnose = |problem| {
+            let it = self.installation.diagnose(problem, &known);
+            Diagnosis { text: directory.insert_names(&it.text), ..it }
+        };
+        let diagnosis: Vec<_> = problems.iter().map(diagnose).collect();
         let memory = memory_status(&snapshot.redis, self.memory_limit);
         let redis = RedisStatus { addr: self.redis, memory, ..local_redis_status(view) };
         let run_id = view.copy.map(|copy| copy.info.run_id);
@@ -218,6 +220,7 @@ impl StatusBuilder {
             expected_replicas: self.detector.hive.expected_replicas(view),
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
+            warnings: warnings.iter().map(diagnose).collect(),
             troubles: problem_names(own_problems),
             disk: snapshot.redis.volume.as_ref().map(|volume| DiskStatus {
                 total_bytes: volume.total_bytes,
@@ -245,7 +248,8 @@ impl StatusBuilder {
         };
         status.mode = status.find_mode();
         self.track_outages(&mut status);
-        self.problem_log.update(&status.diagnosis, Instant::now());
+        self.problem_log
+            .update(&[&status.diagnosis[..], &status.warnings].concat(), Instant::now());
         (status, own_problems)
     }
 
@@ -314,6 +318,7 @@ pub(crate) fn installation(config: &Config, ip: Option<IpAddr>) -> Installation 
         namespace: config.namespace.clone(),
         me: KnownNode { ip, names: NodeNames { member: config.member_name.clone(), pod, machine } },
         data_dir: config.data_dir.iter().map(|dir| dir.display().to_string()).collect(),
+        memory_limit: config.redis_memory_limit,
         tls_options: tls_options.unwrap_or_default(),
     }
 }

@@ -30,6 +30,7 @@ pub(super) struct NodeSnapshot {
     pub transitions: Vec<Transition>,
     /// Addresses that answer but are not accepted as nodes, each with the reason.
     pub refused_peers: Vec<(IpAddr, String)>,
+    pub refused_clients: Option<Problem>,
     /// Why the current content of the secret file is not used.
     pub secret_problem: Option<Problem>,
     /// The run id that the local Redis had when its copy was last in sync.

@@ -6,7 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use hive_election_api::string_enum;
 use tokio::sync::oneshot;
@@ -96,12 +96,13 @@ impl DedicatedReason {
     }
 }
 
-/// A list of clients. `clients` is cut to those with the lowest addresses, while `users` (the
-/// number of clients of each user) and `total` count all clients.
+/// A list of clients. `clients` is cut to those with the lowest addresses, while `users` and
+/// `addresses` (the number of clients of each) and `total` count all clients.
 #[derive(Clone, Debug, Default)]
 pub struct ClientListing {
     pub clients: Vec<ClientInfo>,
     pub users: BTreeMap<String, u64>,
+    pub addresses: BTreeMap<IpAddr, u64>,
     pub total: u64,
 }
 
@@ -110,6 +111,7 @@ impl ClientListing {
     /// clients.
     fn push(&mut self, client: ClientInfo, limit: usize) {
         *self.users.entry(client.user.clone()).or_default() += 1;
+        *self.addresses.entry(client.addr.ip().to_canonical()).or_default() += 1;
         if limit > 0 {
             self.clients.push(client);
         }
@@ -122,6 +124,9 @@ impl ClientListing {
         self.clients.extend(other.clients);
         for (user, count) in other.users {
             *self.users.entry(user).or_default() += count;
+        }
+        for (ip, count) in other.addresses {
+            *self.addresses.entry(ip).or_default() += count;
         }
         self.total += other.total;
     }

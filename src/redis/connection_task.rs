@@ -27,10 +27,12 @@ use crate::client::{
     BusyReason, ConnectError, Connector, InfoQueryResult, RedisConnection, RedisReply,
     replicaof_command,
 };
+use crate::client_load::{CLIENT_COUNT_INTERVAL, ClientMemory, count_clients};
 use crate::diagnostics::RedisClientCounts;
 use crate::failing_full_syncs::ResyncSupervisor;
 use crate::info::{DatasetSizeFilter, RedisInfo, classify_reply};
 use crate::rdb::{RescueDirectory, RescueTask};
+use crate::restarts::Restarts;
 use crate::settings::checks::{LastSettingsCheck, check_settings};
 use crate::settings::copy_to_replicas::{SettingsSync, SharedSuccessors};
 use crate::settings::credential_rotation::CredentialRotation;
@@ -55,6 +57,10 @@ use crate::volume::{LoadCheck, NotDone, Withheld};
 /// How many connections in a row may end without a reply before the task waits between attempts.
 const MAX_IMMEDIATE_RETRIES: u32 = 3;
 
+/// The clients of a master are counted when it has fewer free connections. The proxies refuse clients
+/// before `maxclients` is reached, because they leave some connections free.
+const FEW_CONNECTIONS: u64 = 128;
+
 pub(crate) struct ConnectionTask {
     context: TaskContext,
 
@@ -64,6 +70,9 @@ pub(crate) struct ConnectionTask {
     /// When the master was last found without memory for writes.
     memory_full_at: Option<Instant>,
     size_filter: DatasetSizeFilter,
+    client_memory: ClientMemory,
+    clients_counted_at: Option<Instant>,
+    restarts: Restarts,
 
     /// When Redis was ordered to follow its current master.
     following_since: Option<Instant>,
@@ -111,6 +120,9 @@ impl ConnectionTask {
             near_max_clients: false,
             memory_full_at: None,
             size_filter: DatasetSizeFilter::default(),
+            client_memory: ClientMemory::default(),
+            clients_counted_at: None,
+            restarts: Restarts::default(),
             following_since: None,
             paused_by_order: false,
             paused_for_rescue: false,
@@ -165,6 +177,7 @@ impl ConnectionTask {
             Some(Err(ConnectError::Refused)) => {
                 self.context.drop_connection();
                 self.near_max_clients = false;
+                self.restarts.observe(None, queried_at.into_std());
                 self.context.report_state_throttled(RedisState::Gone).await;
                 self.context.fail_order(OrderError::Gone).await;
                 let cause = match &mut self.load_check {
@@ -288,6 +301,7 @@ impl ConnectionTask {
     /// Handles a valid `INFO`: reports the state of Redis, executes the pending order, and applies
     /// settings. Returns the time until the next poll.
     async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
+        self.observe_load(&info, queried_at);
         if let Err(delay) = self.read_volume(info.replication.run_id).await {
             return delay;
         }
@@ -466,6 +480,26 @@ impl ConnectionTask {
 
     // Problems
 
+    fn observe_load(&mut self, info: &RedisInfo, now: Instant) {
+        self.restarts.observe(Some(info.replication.run_id), now.into_std());
+        self.client_memory.observe(info, now.into_std());
+        let is_short = info.clients.is_some_and(|it| {
+            it.max.saturating_sub(it.connected) < FEW_CONNECTIONS.min(it.max / 3 * 2)
+        });
+        if is_short
+            && info.replication.role == RedisRole::Master
+            && self.clients_counted_at.is_none_or(|at| now - at >= CLIENT_COUNT_INTERVAL)
+            && let Some(connection) = self.context.connection.clone()
+        {
+            self.clients_counted_at = Some(now);
+            let registry = self.context.registry.clone();
+            tokio::spawn(timeout(REPLY_TIMEOUT.get(), async move {
+                let counts = count_clients(&connection).await;
+                registry.update(|status| status.clients_of_master = counts);
+            }));
+        }
+    }
+
     /// The reason for which this Redis answers writes with `-MISCONF` or `-OOM`, if it does.
     fn write_problem(&mut self, info: &RedisInfo) -> Option<Code> {
         let is_master = info.replication.role == RedisRole::Master;
@@ -475,6 +509,7 @@ impl ConnectionTask {
         // Keep reporting full memory for a while. Client buffers grow and shrink all the time, so
         // the problem would otherwise appear and vanish with every poll.
         let is_full = is_master
+            && info.memory.is_filled_by_data()
             && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
         if !info.saves_ok && self.write_limits.stops_for_failed_save {
             return Some(Code::MisConf);
@@ -507,6 +542,10 @@ impl ConnectionTask {
                 )
                 .chain(self.settings_sync.problems());
             self.context.registry.set_problems(problems.collect());
+            self.context.registry.update(|status| {
+                status.client_memory = self.client_memory.problem("this node");
+                status.keeps_restarting = self.restarts.is_repeated();
+            });
         }
     }
 

@@ -3,6 +3,7 @@
 //! the changes. The node reads it for `/status` and the metrics.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -62,6 +63,11 @@ pub struct LocalRedisStatus {
     /// The present value of `min-replicas-to-write`, and the replicas that Redis counts for it.
     pub min_replicas: u32,
     pub good_replicas: Option<u32>,
+    /// What [`crate::ClientMemory`] and [`crate::Restarts`] have found.
+    pub client_memory: Option<Problem>,
+    pub keeps_restarting: bool,
+    /// The connections of each address to the master, as of the last time when few were free.
+    pub clients_of_master: BTreeMap<IpAddr, u64>,
     pub client_counts: Option<RedisClientCounts>,
     /// The connections of the watched master.
     pub master_client_counts: Option<RedisClientCounts>,
@@ -218,12 +224,17 @@ impl StatusRegistry {
             .is_some_and(|it| it.code == Code::CopyRights)
     }
 
-    /// Sets what `min-replicas-to-write` requires and counts, without waking the receivers.
-    pub fn set_min_replicas(&self, required: u32, connected: Option<u32>) {
+    /// Changes the status without waking the receivers.
+    pub fn update(&self, change: impl FnOnce(&mut LocalRedisStatus)) {
         self.status.send_if_modified(|status| {
-            (status.min_replicas, status.good_replicas) = (required, connected);
+            change(status);
             false
         });
+    }
+
+    /// Sets what `min-replicas-to-write` requires and counts, without waking the receivers.
+    pub fn set_min_replicas(&self, required: u32, connected: Option<u32>) {
+        self.update(|status| (status.min_replicas, status.good_replicas) = (required, connected));
     }
 
     /// Replaces the status after the first contact with a new Redis process. The fields that do not
@@ -246,6 +257,8 @@ impl StatusRegistry {
             let old = self.status.borrow();
             status.problems.clone_from(&old.problems);
             status.rescue_files.clone_from(&old.rescue_files);
+            status.client_memory.clone_from(&old.client_memory);
+            status.keeps_restarting = old.keeps_restarting;
             status.volume.clone_from(&old.volume);
             status.unreachable_problem.clone_from(&old.unreachable_problem);
             status.users_problem.clone_from(&old.users_problem);
@@ -284,10 +297,7 @@ impl StatusRegistry {
 
     /// Changes the facts of the volume, without waking the receivers.
     pub fn update_volume(&self, change: impl FnOnce(&mut VolumeStatus)) {
-        self.status.send_if_modified(|status| {
-            change(status.volume.get_or_insert_default());
-            false
-        });
+        self.update(|status| change(status.volume.get_or_insert_default()));
     }
 
     /// Sets why other nodes cannot use the local Redis, and logs a new reason.

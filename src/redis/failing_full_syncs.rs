@@ -49,6 +49,8 @@ const FAILURES_TO_REPORT: u32 = 2;
 pub(crate) struct ResyncSupervisor {
     tracker: ResyncTracker,
     backoff: Option<ResyncBackoff>,
+    /// The largest size of the replicas' buffers since the first of the current attempts began.
+    peak_buffer: u64,
     /// The problem that explains why full syncs fail. It is cleared when the failures stop.
     pub problem: Option<Problem>,
 }
@@ -61,6 +63,8 @@ impl ResyncSupervisor {
             return;
         }
         let failures = self.tracker.observe(info, Instant::now());
+        let peak = self.peak_buffer.max(info.memory.not_counted_for_evict);
+        self.peak_buffer = if self.tracker.replicas.is_empty() { 0 } else { peak };
         let is_stable = self.tracker.is_stable();
         self.backoff =
             self.backoff.filter(|backoff| backoff.still_applies(&info.replication, is_stable));
@@ -117,7 +121,7 @@ impl ResyncSupervisor {
         let last_backoff = self.backoff.map(|backoff| backoff.duration);
         let delay = next_backoff(&failure, last_backoff)
             .filter(|_| !info.replication.is_loading_from_sidecar());
-        let tune = tune_resync_settings(&connection, info, &failure, delay);
+        let tune = tune_resync_settings(&connection, info, &failure, self.peak_buffer, delay);
         if let WaitResult::Done(tuning) = context.await_reply(tune).await {
             tuning.changed.into_iter().for_each(|it| context.registry.record_setting_change(it));
             self.problem = Some(tuning.problem);
@@ -224,6 +228,7 @@ async fn tune_resync_settings(
     connection: &RedisConnection,
     info: &RedisInfo,
     failure: &ResyncFailure,
+    peak_buffer: u64,
     delay: Option<Duration>,
 ) -> TuningResult {
     let settings = ResyncSettings {
@@ -240,6 +245,10 @@ async fn tune_resync_settings(
         if set_setting(connection, name, &value).await == Some(Ok(())) {
             changed.push(description);
         }
+    }
+    if let Some(limit) = settings.buffer.and_then(|it| it.outgrown_cap(peak_buffer, &info.memory)) {
+        let detail = format!("this node ({} MiB)", limit / MIB);
+        return TuningResult { problem: Problem::new(Code::SyncBufferLimit, &[&detail]), changed };
     }
     let subject = match &failure.replica {
         Some(replica) => format!("The replica {replica}"),
@@ -270,9 +279,7 @@ fn diagnose_resync(
     if failure.replica.is_some() {
         if let Some(limit) = settings.buffer.filter(|it| it.hard > 0 || it.soft > 0) {
             causes.push(format!("{BUFFER_SETTING} replica ({limit}) is too small"));
-            // Output buffers do not count towards `maxmemory`, but they take the spare memory that
-            // a fork needs.
-            changes.extend(raise_buffer_limit(limit, half(max)));
+            changes.extend(raise_buffer_limit(limit, buffer_cap(&info.memory)));
         }
         if let Some(backlog) = settings.backlog {
             causes.push(format!("{BACKLOG_SETTING} ({backlog}) is too small"));
@@ -344,6 +351,18 @@ impl OutputBufferLimit {
         let soft = if self.soft == 0 { 0 } else { raise(self.soft).max(hard.min(max_bytes)) };
         OutputBufferLimit { hard, soft, soft_seconds: self.soft_seconds.max(60) }
     }
+
+    /// The hard limit after this failure, if it cannot be raised again, and the buffers have come close to
+    /// it. A poll does not see their last size.
+    fn outgrown_cap(self, peak_buffer: u64, memory: &MemoryInfo) -> Option<u64> {
+        let limit = self.raised(buffer_cap(memory)).hard;
+        (limit >= buffer_cap(memory) && peak_buffer > limit / 3 * 2).then_some(limit)
+    }
+}
+
+/// Output buffers do not count towards `maxmemory`, but they take the spare memory that a fork needs.
+fn buffer_cap(memory: &MemoryInfo) -> u64 {
+    if memory.max > 0 { BUFFER_RANGE.1.min(memory.max / 2) } else { BUFFER_RANGE.1 }
 }
 
 fn raise_buffer_limit(old: OutputBufferLimit, max_bytes: u64) -> Option<SettingChange> {
@@ -589,6 +608,10 @@ impl TrackedReplica {
         match self.phase {
             ReplicaPhase::Syncing { .. } => false,
             ReplicaPhase::Streaming { since } => now - since >= RESYNC_STABLE_AFTER,
+            // The replica waits for its next attempt.
+            ReplicaPhase::Absent { since, .. } if self.failures >= ATTEMPTS_BEFORE_BACKOFF => {
+                now - since >= MAX_RESYNC_BACKOFF + FORGET_REPLICA_AFTER
+            }
             ReplicaPhase::Absent { since, .. } => now - since >= FORGET_REPLICA_AFTER,
         }
     }
@@ -699,6 +722,16 @@ impl LocalReplicaTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_full_buffer_that_cannot_grow_has_outgrown_its_cap() {
+        let limit = OutputBufferLimit { hard: 256 * MIB, soft: 64 * MIB, soft_seconds: 60 };
+        let cap = |peak: u64, max: u64| {
+            limit.outgrown_cap(peak * MIB, &MemoryInfo { max: max * MIB, ..MemoryInfo::default() })
+        };
+        assert_eq!([cap(250, 544), cap(250, 100)], [Some(272 * MIB), Some(256 * MIB)]);
+        assert_eq!([cap(10, 544), cap(250, 4096), cap(250, 0)], [None; 3]);
+    }
 
     #[test]
     fn buffers_are_raised_within_bounds_and_never_lowered() {

@@ -15,6 +15,7 @@ use hive_status::problem::Code;
 use thiserror::Error;
 
 use crate::client::{BusyReason, RedisReply, sanitize_text};
+use crate::client_load::ClosedClients;
 
 /// The oldest version that a hive can use. It has `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
 /// `rdb-del-sync-files`.
@@ -77,6 +78,8 @@ pub struct RedisInfo {
     pub clients: Option<ClientsInfo>,
     /// `None` if the reply lacks the section `stats`.
     pub syncs: Option<SyncCounters>,
+    /// `None` before Redis 7.0, and if the reply lacks the section `stats`.
+    pub closed_clients: Option<ClosedClients>,
     /// `unexpected_error_replies`: the commands of its master that this Redis could not execute,
     /// plus the errors that it sent to its own replicas. `CONFIG RESETSTAT` clears the number.
     /// `None` before Redis 6.0, and if the reply lacks the section `stats`.
@@ -95,6 +98,8 @@ pub struct MemoryInfo {
     /// `mem_not_counted_for_evict`: the buffers of replicas, which do not count towards
     /// `maxmemory`.
     pub not_counted_for_evict: u64,
+    /// `mem_clients_normal`: the buffers of clients, which do count towards `maxmemory`.
+    pub clients: u64,
     /// `used_memory_rss`: the memory that the operating system has given to Redis.
     pub rss: u64,
     /// `maxmemory`; 0: no limit.
@@ -233,6 +238,7 @@ impl RedisInfo {
             has_expiring_fields: fields.has_in_keyspace("keys_with_volatile_items="),
             clients: fields.clients(),
             syncs: fields.syncs(),
+            closed_clients: fields.closed_clients(),
             unexpected_errors: fields.number("unexpected_error_replies"),
             // Redis prints -1 while the link is down, which becomes `None`.
             master_silence: fields.seconds("master_last_io_seconds_ago"),
@@ -340,10 +346,19 @@ impl<'a> InfoFields<'a> {
         parse_seconds(self.get(name)?)
     }
 
+    fn closed_clients(&self) -> Option<ClosedClients> {
+        let over_query_limit = self.number_or_zero("client_query_buffer_limit_disconnections");
+        Some(ClosedClients {
+            evicted: over_query_limit.saturating_add(self.number("evicted_clients")?),
+            over_output_limit: self.number_or_zero("client_output_buffer_limit_disconnections"),
+        })
+    }
+
     fn memory(&self) -> MemoryInfo {
         MemoryInfo {
             used: self.bytes("used_memory"),
             not_counted_for_evict: self.bytes("mem_not_counted_for_evict"),
+            clients: self.bytes("mem_clients_normal"),
             rss: self.bytes("used_memory_rss"),
             max: self.bytes("maxmemory"),
             evicts: match self.get("maxmemory_policy") {

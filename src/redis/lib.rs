@@ -16,11 +16,13 @@
 //! | `config` | the flags that this crate needs |
 //! | [`rdb`] | RDB files: format, transfer, and rescued copies |
 //! | `diagnostics`, `info` | what is known of a Redis, and the parser of `INFO` |
+//! | `client_load`, `restarts`, `busy_script` | clients that exhaust, kill or block a Redis |
 //! | [`client`] | connections, credentials and TLS |
 //! | `timing` | timeouts and intervals |
 
 mod busy_script;
 pub mod client;
+mod client_load;
 mod config;
 mod connection_task;
 mod controller;
@@ -33,6 +35,7 @@ mod markers;
 mod mock_redis;
 mod probe;
 pub mod rdb;
+mod restarts;
 mod settings;
 mod sidecar_liveness;
 mod skipped_writes;
@@ -43,6 +46,7 @@ mod unreadable_format;
 mod volume;
 
 pub use busy_script::shut_down_if_busy;
+pub use client_load::{CLIENT_COUNT_INTERVAL, ClientMemory, count_clients, describe_clients};
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
 pub use controller::{RedisController, start};
 pub use diagnostics::{BootFenceState, LocalRedisStatus, RedisClientCounts, VolumeStatus};
@@ -58,6 +62,7 @@ pub use probe::{
     allows_anonymous_access, check_own_address, query_local_redis, refused_replication_commands,
     replication_rights_problem,
 };
+pub use restarts::Restarts;
 pub use settings::certificates::CertificateReload;
 pub use settings::checks::{REQUIRED_SETTINGS, inspected_settings, setting_warnings};
 pub use settings::replication_fence::{FENCE_RIGHTS, may_manage_stream_users};

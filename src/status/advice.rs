@@ -92,6 +92,8 @@ pub struct Installation {
     pub data_dir: String,
     /// The options with which `redis-cli` uses TLS, each after a space.
     pub tls_options: String,
+    /// `--redis-memory-limit` in bytes; 0 if it is not known.
+    pub memory_limit: u64,
 }
 
 impl Installation {
@@ -213,6 +215,8 @@ impl Installation {
             "kubectl" if is_at_other_site => "kubectl --context CONTEXT -n NAMESPACE".into(),
             "kubectl for nodes" if is_at_other_site => "kubectl --context CONTEXT".into(),
             "kubectl" if !self.namespace.is_empty() => format!("kubectl -n {}", self.namespace),
+            "helm" if self.namespace.is_empty() => "helm".into(),
+            "helm" => format!("helm -n {}", self.namespace),
             "kubectl" | "kubectl for nodes" => "kubectl".into(),
             "pod" if self.platform == Platform::Kubernetes => name_or(pod, "POD").into(),
             // The nodes of `dev` all have the name of their host.
@@ -227,6 +231,8 @@ impl Installation {
             "address" => address(),
             "data" if self.data_dir.is_empty() => "/data".into(),
             "data" => self.data_dir.clone(),
+            "twice the memory" if self.memory_limit == 0 => "SIZE".into(),
+            "twice the memory" => format!("{}Mi", self.memory_limit >> 19),
             "tls" => self.tls_options.clone(),
             _ => {
                 let (wanted, arguments) = placeholder.split_once(':').unwrap_or((placeholder, ""));

@@ -6,7 +6,11 @@
 use crate::problem::Code;
 
 /// The problems of a hive whose meaning and advice hold for a cluster too.
-const SHARED: [Code; 14] = [
+const SHARED: [Code; 18] = [
+    Code::ClientMemory,
+    Code::RedisRestarts,
+    Code::RedisBusy,
+    Code::RedisFull,
     Code::MemoryFull,
     Code::RedisCannotStart,
     Code::DataNotLoaded,
@@ -174,15 +178,17 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
             "[kubernetes] If the container has just been restarted, read the log of its previous run:",
             "$ {kubectl} logs {pod} -c redis --previous"]
         see "reference/cluster.md#redishiveclustercopymissing"
-        because ClusterRolloutStuck;
+        because ClusterRolloutStuck RedisRestarts;
     ClusterRedisSilent "cluster-redis-silent" Risk
         says "Redis does not answer"
-        means "This Redis hangs, runs a long script, has reached `maxclients`, or is overloaded. If it is a master, a replica takes over after `cluster-node-timeout`, which can lose the last writes."
-        advice ["Look at the log of Redis and at its load, and give it more CPU, memory or connections if it is short of them:",
+        means "This Redis runs a slow command, hangs, or is overloaded. If it is a master, a replica takes over after `cluster-node-timeout`, which can lose the last writes."
+        advice [FIND_SLOW_COMMAND,
+            "If there is one, change the application that sends it, or set `cluster-node-timeout` in {redis config} above its duration.",
+            "Otherwise look at the log of Redis and at its load, and give it more CPU or memory if it is short of them:",
             "$ {redis log}",
-            "$ {load}",
-            KILL_SCRIPT]
-        see "reference/cluster.md#redishiveclustercopymissing";
+            "$ {load}"]
+        see "reference/cluster.md#redishiveclustercopymissing"
+        because RedisBusy RedisFull;
     ClusterForeignNode "cluster-foreign-node" Risk
         says "Redis knows a node of another cluster"
         means "A Redis that does not belong to this cluster has joined it, for example through `CLUSTER MEET`. To protect the data of both, the sidecars change nothing until it is removed, so they do not repair failures either."

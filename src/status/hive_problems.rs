@@ -597,7 +597,8 @@ fn has_local_detail(problem: NodeProblem) -> bool {
         NodeProblem::BootFence | NodeProblem::Memory | NodeProblem::Dns | NodeProblem::NoSecret => {
             false
         }
-        NodeProblem::Writes => false,
+        NodeProblem::Writes | NodeProblem::Restarts => false,
+        NodeProblem::ClientMemory | NodeProblem::SyncBuffer => true,
         NodeProblem::SecretFile | NodeProblem::Credentials | NodeProblem::Disk => true,
         NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
         NodeProblem::Rescued | NodeProblem::Format => true,
@@ -617,6 +618,9 @@ fn problem_code(problem: NodeProblem) -> Code {
     match problem {
         NodeProblem::BootFence => Code::NoBootFence,
         NodeProblem::Memory => Code::MemoryShort,
+        NodeProblem::ClientMemory => Code::ClientMemory,
+        NodeProblem::Restarts => Code::RedisRestarts,
+        NodeProblem::SyncBuffer => Code::SyncBufferLimit,
         NodeProblem::Dns => Code::DnsFailing,
         NodeProblem::NoSecret => Code::NoSecret,
         NodeProblem::SecretFile => Code::SecretFileElsewhere,

@@ -122,6 +122,9 @@ pub struct Status {
     /// The same problems with codes, causes and advice.
     #[serde(default)]
     pub diagnosis: Vec<Diagnosis>,
+    /// What has happened recently and does no harm now. Scripts that wait for a sound hive ignore it.
+    #[serde(default)]
+    pub warnings: Vec<Diagnosis>,
     /// The problems that this node reports to the other nodes in its heartbeat, as fixed words.
     #[serde(default)]
     pub troubles: Vec<String>,

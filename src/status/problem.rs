@@ -82,9 +82,11 @@ impl Problem {
         Problem { nodes: nodes.into_iter().collect(), ..self }
     }
 
-    /// Whether the two problems share a node, or one of them concerns the whole hive.
+    /// Whether the two problems share a node, or one of them concerns the whole hive. The buffer of the
+    /// master concerns all its replicas.
     fn overlaps(&self, other: &Problem) -> bool {
-        let hive_wide = self.nodes.is_empty() || other.nodes.is_empty();
+        let hive_wide =
+            self.nodes.is_empty() || other.nodes.is_empty() || self.code == Code::SyncBufferLimit;
         hive_wide || self.nodes.iter().any(|node| other.nodes.contains(node))
     }
 }
@@ -203,6 +205,15 @@ pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
     diagnosed.into_iter().map(|(_, diagnosed)| diagnosed).collect()
 }
 
+/// Removes the reports of recent events that cause no problem now, and returns them. They stay for a while
+/// after the hive has recovered, and must not block those who wait for that.
+pub fn take_warnings(problems: &mut Vec<DiagnosedProblem>) -> Vec<DiagnosedProblem> {
+    const RECENT_EVENTS: [Code; 2] = [Code::RedisRestarts, Code::ClientMemory];
+    let causes: Vec<Code> = problems.iter().filter_map(|it| it.cause).collect();
+    let is_warning = |code| RECENT_EVENTS.contains(&code) && !causes.contains(&code);
+    problems.extract_if(.., |it| is_warning(it.problem.code)).collect()
+}
+
 /// The index of the most likely cause of `problem` among the current problems.
 fn find_cause(problem: &Problem, problems: &[Problem]) -> Option<usize> {
     let causes = problem.code.entry().causes.iter();
@@ -248,6 +259,10 @@ impl From<&DiagnosedProblem> for Diagnosis {
 }
 
 impl Diagnosis {
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.entry().id
+    }
+
     pub fn is_outage(&self) -> bool {
         self.level == Severity::Outage.as_str()
     }

@@ -75,8 +75,13 @@ const KILL_SCRIPT: &str = "\
     $ {redis-cli: SHUTDOWN NOSAVE}";
 const FIND_SLOW_COMMAND: &str = "\
     Look for a slow command in the slow log. Redis answers as soon as that command has ended:
-    $ {redis-cli: SLOWLOG GET 5}
+    $ {redis-cli: SLOWLOG GET 5}";
+const ALLOW_SLOW_COMMAND: &str = "\
     If there is one, change the application that sends it. If you need such commands, set `--redis-timeout` (chart value `hive.settings.redis-timeout`) above their duration, so that they cause no failover.";
+const RAISE_MEMORY: &str = "\
+    [kubernetes] To double the memory of Redis, upgrade with your RELEASE, and the CHART in its installed version. This works while a pod is down, and replaces all pods one at a time:
+    $ {helm} upgrade RELEASE CHART --reuse-values --no-hooks --set redis.resources.requests.memory={twice the memory},redis.resources.limits.memory={twice the memory}
+    [elsewhere] To give Redis more memory, raise its memory limit and `maxmemory` on every node, and restart the nodes one at a time. Before each restart, wait until another Redis has the data.";
 const LEAVE_PROTECTED_MODE: &str = "\
     Do not restart this Redis yet, because it may hold the only copy of the data. Make sure that a firewall or NetworkPolicy admits only trusted clients, and then turn protected mode off:
     $ {redis-cli: CONFIG SET protected-mode no}
@@ -171,7 +176,8 @@ with_cluster_problems! {
     MastersHang "masters-hang" Outage
         says "the master at {} hangs like the master before it, so it is only replaced after {} s without an answer"
         means "A client is probably repeating a slow command, such as KEYS, which would block the next master too. So the hive waits for the command to end, instead of starting another failover. The wait loses no data."
-        advice [FIND_SLOW_COMMAND]
+        advice [FIND_SLOW_COMMAND,
+            ALLOW_SLOW_COMMAND]
         see "reference/guarantees.md#repeated-failovers";
     NoLease "no-lease" Outage
         says "the leader has lost its quorum: it needs the support of {} sidecars, including itself"
@@ -250,7 +256,7 @@ with_cluster_problems! {
         says "the master at {} refuses writes"
         means "Clients get an error such as `-OOM`, `-MISCONF` or `-NOREPLICAS` when they write, usually because the memory or the disk of the master is full. The data that is already stored is not affected."
         advice [ASK_ITS_SIDECAR]
-        because MemoryFull MisConf NoReplicas WritesUnrecorded DiskFull DiskFails;
+        because MemoryFull MisConf NoReplicas WritesUnrecorded DiskFull DiskFails ClientMemory;
     WritesUnrecorded "writes-unrecorded" Outage
         says "writes wait until the data of {} is safely stored on its volume"
         means "With `appendfsync always`, a write is acknowledged only after it is on disk. After a full sync, Redis first has to write all its data to a new AOF, which takes a while. No acknowledged write is lost."
@@ -439,13 +445,33 @@ with_cluster_problems! {
         means "The sidecar borrows this Redis setting, which a hive does not otherwise use, to store how recent the data is. It cannot do that now. If the sidecar restarts, a Redis with older data could therefore be elected master, which would lose writes. If the permission was withdrawn while Redis ran, this Redis also cannot log in to a new master, until about a minute after the permission is back."
         advice [ALLOW_CONFIG]
         see "reference/redis.md#the-redis-user-of-the-hive";
+    RedisRestarts "redis-restarts" Risk
+        says "the Redis of {} keeps restarting: it has ended more than once within ten minutes"
+        means "Usually Redis is killed because it needs more memory than its limit allows. Without a volume it loses its copy of the data each time, and has to copy the master again. This report stays for ten minutes after the last exit."
+        advice ["Find out why Redis has ended. `OOMKilled` or `oom` means that it ran out of memory:",
+            "$ {last exits}",
+            "[kubernetes] For any other reason, read the log of its previous run, and stop here:",
+            "$ {kubectl} logs {pod} -c redis --previous",
+            "If a request takes the memory, such as a script that never stops allocating, stop the application that sends it. Otherwise Redis needs more memory.",
+            RAISE_MEMORY,
+            "[kubernetes] Right after the upgrade, delete each pod whose Redis is down, and no other, so that it gets the new limit first. Otherwise the rollout can stop a pod that has the last copy of the data:",
+            "$ {restart}"]
+        see "operate/upgrade.md#raise-the-memory-while-a-pod-is-down";
+    ClientMemory "client-memory" Risk
+        says "the buffers of clients, and not the data, have taken too much memory in the Redis of {}"
+        means "Clients request large replies, read them slowly, or send large requests. Redis disconnects the clients with the largest buffers at `maxmemory-clients`, and until then other clients can get the error `-OOM`. Deleting keys does not help. This report stays for five minutes after the last such burst."
+        advice ["Find the clients with a large `tot-mem`, and their command in `cmd`. Large reads also appear in the slow log:",
+            "$ {redis-cli: CLIENT LIST TYPE normal}",
+            "$ {redis-cli: SLOWLOG GET 5}",
+            "Change that application so that it reads and writes in smaller parts, for example with HSCAN instead of HGETALL, and keeps up with its subscriptions. If it cannot be changed, raise the memory limit of Redis (chart value `redis.resources.limits.memory`), with which the room for clients grows."]
+        see "start/production.md#size-the-memory";
     RedisAbsent "redis-absent" Risk
         says "Nothing listens on {}"
         means "The Redis beside this sidecar has not started yet, has stopped, or listens on another address. Until it is back, the hive has one copy of the data fewer."
         advice ["Read in the log of Redis why it is not running:",
             "$ {redis log}",
             "If it is running, set `--redis` of the sidecar to its address."]
-        because DiskFull DiskFails;
+        because DiskFull DiskFails RedisRestarts;
     RedisUnreachable "redis-unreachable" Risk
         says "There is no network route to {}"
         means "The sidecar cannot connect to its own Redis at this address, so that Redis cannot take over in a failover. Its data is untouched."
@@ -455,6 +481,7 @@ with_cluster_problems! {
         says "{} does not answer"
         means "The Redis beside this sidecar hangs or is overloaded, or the sidecar uses TLS (`--redis-tls`) and Redis does not. If this Redis is the master, a replica takes over after `--redis-timeout`, which can lose the last writes in the available mode."
         advice [FIND_SLOW_COMMAND,
+            ALLOW_SLOW_COMMAND,
             "Otherwise, look for swapping or a lack of CPU:",
             "$ {redis log}",
             "$ {load}",
@@ -470,12 +497,16 @@ with_cluster_problems! {
         says "{}: Redis is busy with {}"
         means "Redis answers no other commands while it loads its data or runs a long script. The sidecar waits for it and starts no failover, so no data is lost."
         advice ["If Redis is loading its data, wait.",
-            KILL_SCRIPT];
+            KILL_SCRIPT]
+        see "operate/troubleshooting.md#a-script-does-not-end";
     RedisFull "redis-full" Risk
         says "{} accepts no further connections: {}"
-        means "Clients use all the connections that `maxclients` allows, so new clients and the sidecar cannot connect. Redis keeps its data and its role."
-        advice ["If you have an open connection to this Redis, use it to run `CONFIG SET maxclients` with a higher number. Otherwise free some connections first, for example by stopping an application instance that you can spare.",
-            "Put the higher `maxclients` into {redis config}, or reduce the connection pools of your applications."];
+        means "New clients get the error `max number of clients reached`, while those that are connected keep working. Usually an application leaks connections. The sidecars of a hive keep the last 64 connections of `maxclients` for themselves and for you. Redis keeps its data and its role."
+        advice ["Find the application behind the address with the most connections. If that address is a pod of the hive, `status` in that pod names its clients:",
+            "$ {list}",
+            "Restart that application to free its connections, and then limit its connection pool.",
+            "If you need so many connections, run `CONFIG SET maxclients` with a higher number on every Redis, and put it into {redis config}. In a hive, raise `--max-clients` of the sidecars too."]
+        see "operate/troubleshooting.md#new-clients-are-refused";
     RedisProtected "redis-protected" Risk
         says "{} accepts connections only from its own pod: {}"
         means "This Redis has no password, so its protected mode rejects the other pods. They cannot replicate from it, and its data would be lost with it."
@@ -529,12 +560,12 @@ with_cluster_problems! {
             "$ {redis-hive} status",
             "$ {redis log}",
             KILL_SCRIPT]
-        because MastersHang DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy DiskFull DiskFails DiskElsewhere;
+        because MastersHang DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy DiskFull DiskFails DiskElsewhere RedisRestarts;
     RedisElsewhere "redis-elsewhere" Risk
         says "the Redis of {} needs attention"
         means "The sidecar of {pod} cannot use its Redis, or that Redis cannot complete a full sync. It may not be able to take over if the master fails."
         advice [ASK_ITS_SIDECAR]
-        because PeerLogin;
+        because PeerLogin SyncBufferLimit;
     PeerRefused "peer-refused" Risk
         says "the sidecar at {} answers, but is ignored, because it {}"
         means "Sidecars with different secrets or hive names ignore each other. In the available mode, each group can elect its own master, and the writes of one group are lost when they join again."
@@ -624,7 +655,9 @@ with_cluster_problems! {
     DiskSlow "disk-slow" Risk
         says "the disk of {} takes more than a second to store the AOF"
         means "With `appendfsync everysec`, a power cut can now lose more than the usual two seconds of writes. With `appendfsync always`, nothing is lost, but every write is this slow."
-        advice ["Keep backups and other heavy load off this disk, or move to faster storage."]
+        advice ["If {pod} has the master, and the other disks are not slow, move the master to another pod. That loses no data:",
+            "$ {redis-hive} switchover",
+            "Keep backups and other heavy load off this disk, or move to faster storage."]
         see "runbook.md#redishivediskslow";
     NotRecorded "not-recorded" Risk
         says "the state file on the volume of {} has not been updated for {} s: {}"
@@ -638,6 +671,13 @@ with_cluster_problems! {
         says "the disk of {} needs attention"
         means "The volume of {pod} is full, slow or failing, so it may not hold the latest writes. If it is full, the volumes of the other pods are probably nearly full too."
         advice [ASK_ITS_SIDECAR];
+    SyncBufferLimit "sync-buffer-limit" Risk
+        says "full syncs keep failing, because the buffer for replicas has reached its cap in the Redis of {}"
+        means "During a full sync, the master keeps all new writes in a buffer (`client-output-buffer-limit replica`), and clients write more than fits. The sidecar raises that buffer only up to half of `maxmemory`, and at most to 1 GiB, because the master could otherwise run out of memory. So waiting does not help, and the replica stays without the data."
+        advice ["Do not restart the master. Slow down or pause the applications that write the most, until the replica is in sync. A faster network between the pods helps too.",
+            "Once all replicas are in sync, give Redis more memory, so that the next full sync has a larger buffer. For a buffer above 1 GiB, also set it in {redis config}.",
+            RAISE_MEMORY]
+        see "operate/troubleshooting.md#a-full-sync-never-ends";
     ResyncFails "resync-fails" Risk
         says "{} began a full resync {} times and never completed it{}. Possible causes: {}, or the connection breaks, or a server has too little memory or disk space"
         means "A replica cannot get the data, so it cannot take over if the master fails. The sidecar raises each Redis setting named above, and tries again. After six failures it pauses between attempts, because each one slows the master down."
@@ -646,7 +686,7 @@ with_cluster_problems! {
             "Once the replica is in sync, put the raised values into {redis config}, so that they survive a restart. They are in the log of the sidecar:",
             "$ {sidecar log}"]
         see "operate/troubleshooting.md#a-full-sync-never-ends"
-        because DiskFull DiskElsewhere;
+        because SyncBufferLimit DiskFull DiskElsewhere;
     CopyFormat "copy-format" Risk
         says "{} cannot load a copy of {}: it receives no data"
         means "The replica runs an older Redis than the master, or a different product, and cannot read its RDB format. It keeps the data that it has but gets no new writes, so it cannot safely take over."
@@ -683,21 +723,21 @@ with_cluster_problems! {
         advice ["Do not restart the master. Look for pods that are down or still starting, and bring them back:",
             "$ {list}",
             "If the hive has only one pod with a Redis, add another."]
-        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
+        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds SyncBufferLimit ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     OneCopy "one-copy" Risk
         says "only one replica is in sync: after the next failure the data is in one place"
         means "The hive should have more replicas, but only the master and one replica have the current data. No data is lost."
         advice ["Look for pods that are down or still starting, and bring them back:",
             "$ {list}",
             "Do not drain or restart anything else meanwhile."]
-        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
+        because RedisLogin PeerLogin CopyRights CopyFormat CopySkips CopyEnds SyncBufferLimit ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind MemberMissing;
     CopyBehind "copy-behind" Risk
         says "the replica {} is not in sync: {}"
         means "This is normal for a pod that has just started. Until this Redis has caught up, it serves no reads, and does not become master while another Redis has newer data. The data on the master is not affected."
         advice ["Wait. If it takes longer than copying your data should, read the log of this Redis:",
             "$ {redis log}",
             "If it cannot connect, check that no firewall or NetworkPolicy blocks port 6379 of the master."]
-        because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds ResyncFails RedisSilent SyncQueued PeerLogin RedisElsewhere MasterAuth Paused;
+        because LineageConflict RescueBlocks CopyFormat CopySkips CopyEnds SyncBufferLimit ResyncFails RedisSilent SyncQueued PeerLogin RedisElsewhere MasterAuth Paused;
     StandbyBehind "standby-behind" Risk
         says "this standby site is behind the primary site {}: {}"
         means "This hive continuously copies another hive, the primary site, so that it can replace that site in a disaster. It is missing the latest writes now."
@@ -841,7 +881,8 @@ with_cluster_problems! {
         says "the Redis of {} uses more than 60 % of its memory limit: a full sync can double its memory use"
         means "Redis forks to send a full sync to a replica, and under heavy writes that can double its memory use. Redis could then be killed for running out of memory, just when a replica needs its data. No data is lost so far."
         advice ["Raise the memory limit of Redis (chart value `redis.resources.limits.memory`). That restarts the pods and causes full syncs, so choose a time with few writes.",
-            "Or delete keys that you no longer need. Do not lower `maxmemory` below the size of the data, because Redis would evict keys or refuse writes."];
+            "Or delete keys that you no longer need. Do not lower `maxmemory` below the size of the data, because Redis would evict keys or refuse writes."]
+        because ClientMemory SyncBufferLimit;
     FileUnusable "file-unusable" Notice
         says "{}: {}; the previous content stays in use"
         means "A file with a password or a certificate has changed, and the new content is unreadable, empty or inconsistent. No data is at risk and everything works for now, but this sidecar could not start again with that file."

@@ -10,9 +10,10 @@ use hive_cluster::status::ClusterStatus;
 use hive_election::Cause;
 use hive_status::journal::{Transition, TransitionKind};
 use hive_status::node_names::{NodeDirectory, NodeNames};
+use hive_status::problem::Code;
 use hive_status::{
-    Mode, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, RouteKind,
-    Status,
+    Diagnosis, Mode, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
+    RouteKind, Status,
 };
 
 use super::problems::{group_by_cause, group_problems, problem_lines};
@@ -79,7 +80,7 @@ pub(super) fn cluster_lines(
     let mut lines: Vec<_> = status.overview().iter().map(|line| plain(line)).collect();
     let mut groups = group_by_cause(status.diagnosis.clone());
     for group in groups.iter_mut().filter(|it| status.warnings.contains(&it.cause.text)) {
-        group.cause.text.insert_str(0, "warning: ");
+        group.cause = as_warning(&group.cause);
     }
     lines.splice(1..1, problem_lines(&groups, detail, width));
     lines
@@ -87,7 +88,7 @@ pub(super) fn cluster_lines(
 
 /// The whole page, for a terminal of this width.
 pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -> Vec<StyledLine> {
-    let groups = group_problems(status);
+    let mut groups = group_problems(status);
     let style = match status.is_writable() {
         true => TextStyle::Good,
         false if status.standby.is_some() => TextStyle::Plain,
@@ -108,12 +109,22 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
         }
     }
     let fit = |(style, line): StyledLine| (style, truncate_line(sanitize(&line).trim_end(), width));
+    groups.extend(group_by_cause(status.warnings.iter().map(as_warning).collect()));
     first.chain(problem_lines(&groups, detail, width)).chain(lines.into_iter().map(fit)).collect()
+}
+
+fn as_warning(problem: &Diagnosis) -> Diagnosis {
+    Diagnosis { text: format!("warning: {}", problem.text), ..problem.clone() }
 }
 
 /// Whether clients can write, as a sentence. A node that is cut off cannot speak for the others, so
 /// an outage names the node that reports it.
 pub(crate) fn writes_line(status: &Status) -> String {
+    if status.is_writable()
+        && status.diagnosis.iter().any(|it| it.is(Code::RedisFull) && it.nodes.is_empty())
+    {
+        return "New clients are refused. Only those that are connected can write.".to_owned();
+    }
     if status.is_writable() {
         return "Writes work.".to_owned();
     }
@@ -152,7 +163,8 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> Vec<StyledLin
 /// The name of the hive, followed by `healthy` or the number of problems.
 fn health_line(status: &Status, problems: usize, width: usize) -> String {
     let health = match problems {
-        0 => "healthy".to_owned(),
+        0 if status.warnings.is_empty() => "healthy".to_owned(),
+        0 => format!("healthy, with {}", format_count(status.warnings.len() as u64, "warning")),
         1 => "1 problem".to_owned(),
         count => format!("{count} problems"),
     };

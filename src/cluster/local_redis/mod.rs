@@ -4,6 +4,7 @@ mod batches;
 mod commands;
 mod election_timer;
 mod libraries;
+mod load;
 mod replies;
 pub(crate) mod volume;
 
@@ -26,6 +27,7 @@ use tokio::time::{Instant, timeout};
 use self::batches::Batches;
 use self::commands::commands;
 use self::election_timer::ElectionTimer;
+use self::load::Load;
 use self::replies::{Fields, failure, list, text};
 use self::volume::{LocalVolume, forget_last_write};
 use crate::identity::Shard;
@@ -67,6 +69,8 @@ const READ_SETTINGS: [&str; 10] = [
     RESIZE_MARKER[0],
     TIMESTAMPS,
 ];
+const READ_INFO: [&str; 8] =
+    ["INFO", "server", "clients", "memory", "persistence", "stats", "replication", "keyspace"];
 const START_ADVICE: &str = "start Redis with the start-redis.sh of the chart redis-hive-cluster";
 
 pub(crate) struct LocalRedis {
@@ -95,6 +99,7 @@ pub(crate) struct LocalRedis {
     /// When to test next whether Redis accepts clients without a login; `None` for at once.
     next_login_check: Option<Instant>,
     needs_no_login: bool,
+    pub load: Load,
 }
 
 impl LocalRedis {
@@ -117,6 +122,7 @@ impl LocalRedis {
             slots_since: None,
             next_login_check: None,
             needs_no_login: false,
+            load: Load::default(),
         }
     }
 
@@ -288,11 +294,13 @@ impl LocalRedis {
             redis.query(&["CLUSTER", "NODES"]),
             redis.query(&["CLUSTER", "INFO"]),
             redis.query(&READ_SETTINGS),
-            redis.query(&["INFO", "server", "memory", "persistence", "replication", "keyspace"]),
+            redis.query(&READ_INFO),
         );
-        let info = text(info)?;
-        let rewriting_aof = self.first_rewrite.is_pending(&info);
-        let info = Fields::of_info(&info);
+        self.load.record_reply(&info);
+        let reply = text(info)?;
+        let (rewriting_aof, info) =
+            (self.first_rewrite.is_pending(&reply), Fields::of_info(&reply));
+        self.load.record_info(redis, &reply, &info).await;
         let open = info.number("tcp_port") == Some(self.settings.cluster.redis_port.into());
         let loading = RedisReply::Busy(BusyReason::Loading);
         if info.is("loading", "1") || nodes == loading || cluster == loading {
@@ -388,9 +396,15 @@ impl LocalRedis {
             other => other,
         };
         let redis = connected.map_err(|error| match error {
-            ConnectError::Refused => RedisState::Gone,
+            ConnectError::Refused => {
+                self.load.record_gone();
+                RedisState::Gone
+            }
             ConnectError::Unreachable => RedisState::Silent,
-            ConnectError::Failed(reply) => failure(reply),
+            ConnectError::Failed(reply) => {
+                self.load.record_reply(&reply);
+                failure(reply)
+            }
         })?;
         self.check_settings(&redis).await?;
         // The files may have changed while no sidecar was running.
@@ -400,7 +414,9 @@ impl LocalRedis {
 
     /// Refuses a Redis whose settings would make the rules unsafe.
     async fn check_settings(&mut self, redis: &RedisConnection) -> Result<(), RedisState> {
-        let info = text(redis.query(&["INFO"]).await)?;
+        let info = redis.query(&["INFO"]).await;
+        self.load.record_reply(&info);
+        let info = text(info)?;
         let info = Fields::of_info(&info);
         if info.major_version("redis_version") < Some(7) {
             return Err(Unusable(

@@ -6,7 +6,7 @@ import { showDetails } from './details.js';
 import { drawHive } from './drawing.js';
 import { listen } from './live.js';
 import * as model from './model.js';
-import { listProblems } from './problems.js';
+import { byCause, listProblems } from './problems.js';
 import { ago, bytes, clockTime, count, duration, el, setText, shorten, syncList } from './text.js';
 
 const MAX_TRANSITIONS = 256;
@@ -148,12 +148,14 @@ function setHref(anchor, it) {
 function showProblems(all) {
   const found = model.problems(status, all);
   const outage = found.some((it) => it.outage);
-  const state = outage ? 'bad' : found.length > 0 ? 'warn' : 'good';
+  const warnings = byCause(status.warnings ?? []);
+  const state = outage ? 'bad' : found.length + warnings.length > 0 ? 'warn' : 'good';
   const mark = { good: '✓', warn: '▲', bad: '✕' }[state];
-  const words = `${mark} ${model.writesWords(status, outage)} · ${found.length ? count(found.length, 'problem') : 'no problems'}`;
+  const counts = [found.length ? count(found.length, 'problem') : 'no problems', warnings.length && count(warnings.length, 'warning')];
+  const words = `${mark} ${[model.writesWords(status, outage), ...counts].filter(Boolean).join(' · ')}`;
   find('problems').dataset.state = state;
   setText(find('summary'), words);
-  listProblems(find('problem-list'), found);
+  listProblems(find('problem-list'), [...found, ...warnings]);
   if (link.state !== 'lost') document.title = `${words} · ${status.name.replace(/\.$/, '')}`;
 }
 

@@ -183,7 +183,8 @@ export function problems(status, all) {
 /** Whether clients can write, in the words of `redis-hive status`. */
 export function writesWords(status, outage) {
   if (status.standby) return 'Writes are refused: standby site';
-  if (!outage && status.route === 'forward') return 'Writes work';
+  const isFull = status.diagnosis.some((it) => it.code === 'redis-full' && it.nodes.length === 0);
+  if (!outage && status.route === 'forward') return isFull ? 'New clients are refused' : 'Writes work';
   const last = status.last_outage;
   return `Writes ${last && !last.until ? `have been down for ${duration(last.ms)}` : 'are down'} at ${nameOf(status.node)}`;
 }
