@@ -23,6 +23,7 @@
 mod absences;
 pub mod backup;
 pub mod check;
+mod data_set;
 pub mod decider;
 mod http;
 pub mod identity;

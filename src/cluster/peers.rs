@@ -307,6 +307,7 @@ mod tests {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: false,
+            data_set: Default::default(),
             master_change: None,
         };
         let (old, new) = ("the-old-secret-of-shop", "the-new-secret-of-shop");

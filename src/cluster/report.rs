@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 pub use hive_redis::ShardRecord;
+use hive_status::data_set::DataSetStatus;
 use hive_status::problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,9 @@ pub struct Report {
     /// When and why the master of the shard last changed.
     #[serde(default)]
     pub master_change: Option<MasterChange>,
+    /// How the data of the shard began, and what it has lost.
+    #[serde(default)]
+    pub data_set: DataSetStatus,
 }
 
 /// The code is a string, so that a code of a newer sidecar does not make its report unreadable.

@@ -11,11 +11,11 @@ use hive_redis::client::RedisConnection;
 use hive_redis::{UserSync, shut_down_if_busy};
 use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
 use hive_status::problem::{Code, Problem};
-use hive_status::timestamp_now;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use crate::data_set::ShardHistory;
 use crate::decider::{Decider, TURN};
 use crate::http::{Counters, Published, Router};
 use crate::identity::Shard;
@@ -71,7 +71,7 @@ pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
     let port = settings.cluster.http_port;
     let _server = hive_http::server::listen(settings.bind, port, router)
         .with_context(|| format!("--http-port {port}: cannot listen"))?;
-    let sidecar = Sidecar::start(settings, client, publisher, stopping, requester)?;
+    let sidecar = Sidecar::start(settings, client, publisher, stopping, requester).await?;
     tokio::select! {
         () = sidecar.run() => {}
         () = signals => {}
@@ -107,11 +107,11 @@ struct Sidecar {
     last_change: (Instant, (bool, Shard)),
     /// The warnings of the last turn.
     logged: Vec<Problem>,
-    last_data_loss: Option<Problem>,
+    history: ShardHistory,
 }
 
 impl Sidecar {
-    fn start(
+    async fn start(
         settings: Arc<NodeSettings>,
         client: ReportClient,
         publisher: watch::Sender<Option<Arc<Published>>>,
@@ -156,7 +156,7 @@ impl Sidecar {
             cause_of_wait: (Instant::now(), None),
             last_change: (Instant::now(), (false, settings.shards)),
             logged: Vec::new(),
-            last_data_loss: None,
+            history: ShardHistory::open(&settings.data_dir).await,
             settings,
         })
     }
@@ -279,6 +279,7 @@ impl Sidecar {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: self.last_change.0.elapsed() < NORMAL_WAIT,
+            data_set: Default::default(),
             master_change: None,
         };
         report.master_change = self.master_changes.update(&report, &self.peers.reports());
@@ -291,6 +292,8 @@ impl Sidecar {
         }
         self.add_warnings(&mut report, shards_error).await;
         self.redis.load.add_to(&mut report);
+        let has_volume = matches!(self.redis.volume(), Some(LocalVolume::Volume { .. }));
+        self.history.update(&mut report, &self.peers.reports(), has_volume);
         report
     }
 
@@ -351,14 +354,13 @@ impl Sidecar {
             tracing::warn!(event = "cluster_file_unusable", what = &**what, "cannot use a file");
         }
         settings.iter().chain(&files).for_each(|problem| report.add_problem(problem));
-        notes.iter().chain(&self.last_data_loss).for_each(|note| report.add_note(note));
+        notes.iter().for_each(|note| report.add_note(note));
         self.logged = [settings, files, notes].concat();
     }
 
     fn count_data_loss(&mut self, what: &str) {
         self.counters.data_losses += 1;
-        let (shard, time) = (self.settings.shard, timestamp_now());
-        self.last_data_loss = Some(Problem::new(Code::ClusterDataLost, &[&shard, &time, &what]));
+        self.history.record_loss(self.settings.shard, what);
         tracing::error!(event = "cluster_data_lost", what, "the shard has lost data");
     }
 
@@ -380,9 +382,9 @@ impl Sidecar {
             }
             match action {
                 Action::Record(_) => {}
-                Action::Claim {
-                    reason: ClaimReason::DataLost | ClaimReason::OlderCopy, ..
-                } => self.count_data_loss(&what),
+                Action::Claim { reason, .. } if self.history.record_claim(*reason) => {
+                    self.count_data_loss(&what)
+                }
                 _ => tracing::info!(event = "cluster_action", what, "changed the local Redis"),
             }
         }

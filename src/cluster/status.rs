@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use hive_status::Diagnosis;
 use hive_status::advice::{Installation, KnownNode};
+use hive_status::data_set::DataSetStatus;
 use hive_status::node_names::NodeNames;
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub struct ClusterStatus {
     /// The slots that a resize still has to move.
     pub misplaced_slots: u16,
     pub shards: Vec<ShardStatus>,
+    #[serde(default)]
+    pub data_set: DataSetStatus,
     pub problems: Vec<String>,
     /// Risks and past losses. They leave the cluster healthy.
     #[serde(default)]
@@ -203,6 +206,7 @@ impl ClusterStatus {
             writable_slots: writers.iter().map(|node| &node.slots).collect::<Slots>().len(),
             misplaced_slots: misplaced.iter().collect::<Slots>().len(),
             shards: numbers.into_iter().map(shard_status).collect(),
+            data_set: crate::data_set::of_cluster(&reports),
             problems: Vec::new(),
             warnings: Vec::new(),
             diagnosis: Vec::new(),
@@ -223,7 +227,13 @@ impl ClusterStatus {
         }
         let is_resizing =
             reports.iter().any(|it| it.server().is_some() && Configuration::of(it).is_none());
-        let notes = reports.iter().flat_map(|report| reported_by(report, true));
+        // All members of a shard repeat its loss.
+        let mut lost = BTreeSet::new();
+        let notes =
+            reports.iter().flat_map(|it| reported_by(it, true).map(|note| (it.shard, note)));
+        let notes = notes.filter_map(|(shard, note)| {
+            (note.code != Code::ClusterDataLost || lost.insert(shard)).then_some(note)
+        });
         let machines = status.find_fatal_machines(nodes_per_shard, is_resizing);
         let warnings = sort_by_cause(notes.chain(machines).collect());
         let known = status.known_nodes();
@@ -360,7 +370,14 @@ impl ClusterStatus {
             let MasterChange { at, reason, .. } = shard.master_change.as_ref()?;
             Some(format!("the master of shard {} changed at {at}: {reason}", shard.shard))
         });
-        [self.headline()].into_iter().chain(table).chain(changes).chain(self.notes()).collect()
+        let data = [format!("data: {}", self.data_set)];
+        [self.headline()]
+            .into_iter()
+            .chain(table)
+            .chain(data)
+            .chain(changes)
+            .chain(self.notes())
+            .collect()
     }
 
     fn notes(&self) -> Vec<String> {
@@ -438,6 +455,7 @@ mod tests {
             };
             let nodes = states.iter().enumerate().map(node).collect();
             let status = ClusterStatus {
+                data_set: DataSetStatus::default(),
                 name: "shop".into(),
                 wanted_shards: 1,
                 writable_slots: 0,

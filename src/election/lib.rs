@@ -86,8 +86,8 @@ use crate::roles::split_brain::PeerOffsets;
 use crate::roles::voter::Voter;
 use crate::rules::CountEvent;
 use crate::rules::{
-    FailoverBackoff, Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker, Recorder,
-    ReplicationLinks, RescueState, SyncReplicas, stored_copy,
+    FailoverBackoff, HistoryTracker, Lease, MarkerAcks, MinReplicas, PauseState, ReachTracker,
+    Recorder, ReplicationLinks, RescueState, SyncReplicas, stored_copy,
 };
 pub use hive_election_api::*;
 
@@ -117,6 +117,7 @@ pub struct Election {
     links: ReplicationLinks,
     min_replicas: MinReplicas,
     backoff: FailoverBackoff,
+    history: HistoryTracker,
 
     // The roles and operations.
     inbox: Inbox,
@@ -164,6 +165,7 @@ impl Election {
             links: ReplicationLinks::default(),
             min_replicas: MinReplicas::default(),
             backoff: FailoverBackoff::default(),
+            history: HistoryTracker::default(),
             inbox: Inbox::default(),
             role: Role::Starting,
             voter: Voter::default(),
@@ -179,6 +181,11 @@ impl Election {
             event_log: EventLog::default(),
             actions: Vec::new(),
         }
+    }
+
+    /// Gives a node that has just started the history that its volume has kept.
+    pub fn recall_history(&mut self, history: DataSetHistory) {
+        self.history.recall(history);
     }
 
     /// The same node with some rules switched off.
@@ -281,6 +288,7 @@ impl Election {
             let change = self.accept_transfer(from, transfer, acked_seq);
             self.change_role(change);
         }
+        self.history.refresh(&self.facts, &self.sync);
         self.report_lost_bytes();
         self.report_leaderless();
         self.handle_vote_requests();

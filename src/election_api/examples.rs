@@ -174,6 +174,7 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         redis_unreachable: false,
         is_usable: true,
         failover_delay: None,
+        history: None,
         ranks_by_offset: false,
         members: None,
         sync: None,

@@ -14,7 +14,7 @@ use super::types::{
     ReplId, Term, Version, WallTime,
 };
 use super::volume::{DataSetState, Position, VolumeState};
-use crate::string_enum;
+use crate::{DataSetHistory, string_enum};
 
 /// A message with its sender and a sequence number.
 #[derive(Clone, Debug, PartialEq, Hash)]
@@ -165,6 +165,8 @@ pub struct Heartbeat {
     pub started_from: Option<Position>,
     /// The sender leads, and all nodes are to hold their clients (rule 4.12). Since protocol 1.13.
     pub awaits_second_copy: bool,
+    /// Only for display. Since protocol 1.13; `None` until the sender knows of a master.
+    pub history: Option<DataSetHistory>,
 }
 
 /// What a node has found in `--restore-from`.

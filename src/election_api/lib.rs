@@ -7,6 +7,7 @@
 
 extern crate alloc;
 
+mod data_set_history;
 #[cfg(any(test, feature = "testing"))]
 pub mod examples;
 pub mod frame;
@@ -27,6 +28,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
+pub use data_set_history::*;
 pub use frame::{AdminResult, BackupOffer, CopyCount, Frame, Message, SyncState};
 pub use journal_events::Cause;
 pub use operation::*;

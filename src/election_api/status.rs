@@ -10,7 +10,7 @@ use super::Route;
 use super::settings::{Member, Membership, Place};
 use super::types::{DataCopy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Version, WallTime};
 use super::volume::VolumeStatus;
-use crate::{DataSetHolders, string_enum};
+use crate::{DataSetHistory, DataSetHolders, string_enum};
 
 /// A snapshot of the election on this node.
 #[derive(Clone, Debug)]
@@ -83,6 +83,8 @@ pub struct ElectionStatus {
     /// better Redis exists. With `--persistence`, its copy is recorded too.
     pub is_usable: bool,
     pub failover_delay: Option<FailoverDelay>,
+    /// `None` until this node knows of a master.
+    pub history: Option<DataSetHistory>,
 }
 
 /// What the hive waits for because one master has failed after another (rule 4.12).

@@ -20,7 +20,7 @@ use hive_http::server::HttpServer;
 use hive_net::{DeadlineTimer, boot_time_us, yield_to_readers};
 use hive_peer::PeerLinks;
 use hive_proxy::Proxy;
-use hive_redis::{LocalRedisStatus, RedisController};
+use hive_redis::{HistoryFile, LocalRedisStatus, RedisController};
 use hive_secrets::Keyring;
 use hive_status::admin::AdminCall;
 use hive_status::chart_history::ChartHistory;
@@ -40,6 +40,7 @@ use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::{DRAIN_POLL_INTERVAL, Shutdown, ShutdownPhase};
 use super::status::StatusBuilder;
 use super::status_snapshot::NodeSnapshot;
+use super::stored_history::StoredHistory;
 
 /// The length of the input queue. While it is full, peer links and Redis connections are not read.
 pub(super) const INPUT_QUEUE_SIZE: usize = 1024;
@@ -112,6 +113,8 @@ pub(super) struct Node {
     pub keyring: Keyring,
     pub journal: JournalRecorder,
     pub status_builder: StatusBuilder,
+    /// `None` without a volume.
+    pub history_file: Option<HistoryFile<StoredHistory>>,
     pub status_tx: watch::Sender<Arc<Status>>,
     /// When the status was last published. `None` makes the next tick publish a status without
     /// waiting for [`STATUS_INTERVAL`].
@@ -410,6 +413,12 @@ impl Node {
         match view.leadership {
             Some(_) => self.dataset.backups.record_master(in_sync),
             None => self.dataset.backups.record_no_master(self.election.best_redis()),
+        }
+        // A volume that is not in sync may hold another data set, whose history it must keep.
+        if let Some((file, history)) =
+            self.history_file.as_ref().zip(view.history).filter(|_| in_sync)
+        {
+            file.store(StoredHistory::new(history));
         }
         let redis_status = Arc::new(self.redis.status().borrow().clone());
         self.update_client_limits(&view, &redis_status);

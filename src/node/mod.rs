@@ -34,6 +34,7 @@ mod shutdown;
 mod start;
 mod status;
 mod status_snapshot;
+mod stored_history;
 
 use event_loop::Node;
 use hive_config::Config;

@@ -17,6 +17,7 @@ use hive_election::{
 };
 use hive_redis::client::Endpoint;
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo, VolumeStatus};
+use hive_status::data_set::DataSetStatus;
 use hive_status::hive_problems::{
     HiveRequirements, HiveSettings, format_nodes, has_seen_all_replaced, standby_problem,
 };
@@ -129,6 +130,8 @@ impl ProblemDetector {
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }
+        let loss = view.history.and_then(|history| DataSetStatus::from(history).loss);
+        problems.extend(loss.map(|loss| Problem::with_text(Code::DataLost, loss.text)));
         problems.extend(snapshot.refused_clients.clone());
         problems.extend(self.disk_problems(&snapshot.redis));
         let kept = snapshot.redis.volume.iter().flat_map(VolumeStatus::kept);

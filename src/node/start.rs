@@ -39,6 +39,7 @@ use super::refused_clients::RefusedClients;
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::{Shutdown, keep_quorum_timeout};
 use super::status::StatusBuilder;
+use super::stored_history::StoredHistory;
 
 /// How many admin requests may wait for the event loop.
 const ADMIN_QUEUE_SIZE: usize = 16;
@@ -87,6 +88,10 @@ impl Node {
         });
 
         let redis_settings = redis_settings(&config, me)?;
+        let (history_file, stored_history) = match &redis_settings.data_dir {
+            Some(dir) => Some(hive_redis::HistoryFile::open(dir).await).unzip(),
+            None => (None, None),
+        };
         if config.sync_replicas > 0
             && let Some(reason) = hive_redis::check_marker_rights(&redis_settings).await
         {
@@ -99,8 +104,11 @@ impl Node {
 
         let discovery_settings = discovery_settings(&config, search, Some(me.ip));
         let discovery = hive_discovery::start(discovery_settings, input_tx);
-        let election =
+        let mut election =
             Election::new(election_settings(&config, me, incarnation), read_clocks(clock_origin));
+        if let Some(history) = stored_history.flatten().and_then(StoredHistory::parse) {
+            election.recall_history(history);
+        }
 
         let status_builder = StatusBuilder::new(me, incarnation, name.clone(), &config);
         let liveness = Arc::new(Liveness::default());
@@ -202,6 +210,7 @@ impl Node {
             interrupt,
             journal: JournalRecorder::new(journal_entries, me.ip, status_builder.names.clone()),
             status_builder,
+            history_file,
             keyring,
             status_tx,
             history,

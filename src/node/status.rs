@@ -13,6 +13,7 @@ use hive_election::{
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
 use hive_status::advice::{Installation, KnownNode, Platform};
+use hive_status::data_set::DataSetStatus;
 use hive_status::hive_problems::is_stopping;
 use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, DiagnosedProblem, sort_by_cause, take_warnings};
@@ -68,7 +69,8 @@ impl StatusBuilder {
         hive_name: String,
         config: &Config,
     ) -> StatusBuilder {
-        let installation = installation(config, Some(me.ip));
+        let installation =
+            Installation { hive: hive_name.clone(), ..installation(config, Some(me.ip)) };
         StatusBuilder {
             me,
             incarnation,
@@ -129,6 +131,7 @@ impl StatusBuilder {
             last_outage: None,
             stop: None,
             expected_replicas: 0,
+            data_set: DataSetStatus::default(),
             redis: RedisStatus { addr: self.redis, ..RedisStatus::default() },
             peers: Vec::new(),
             missing: Vec::new(),
@@ -217,6 +220,7 @@ impl StatusBuilder {
                 Route::Refuse { .. } => RouteKind::Refuse,
             },
             stop,
+            data_set: view.history.unwrap_or_default().into(),
             expected_replicas: self.detector.hive.expected_replicas(view),
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
@@ -313,12 +317,16 @@ pub(crate) fn installation(config: &Config, ip: Option<IpAddr>) -> Installation 
             pair.map(|(cert, key)| format!(" --cert {} --key {}", cert.display(), key.display()));
         format!(" --tls --cacert {}{}", tls.ca.display(), pair.unwrap_or_default())
     });
+    let on_volume = config.data_dir.as_ref().map(|dir| dir.join("rescued"));
     Installation {
         platform,
         namespace: config.namespace.clone(),
         me: KnownNode { ip, names: NodeNames { member: config.member_name.clone(), pod, machine } },
         data_dir: config.data_dir.iter().map(|dir| dir.display().to_string()).collect(),
         memory_limit: config.redis_memory_limit,
+        hive: String::new(),
+        backup_dir: config.backup.as_ref().map(|backup| backup.dir.clone()),
+        rescue_dir: on_volume.or(config.rescue.as_ref().map(|rescue| rescue.dir.clone())),
         tls_options: tls_options.unwrap_or_default(),
     }
 }

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use hive_election_api::frame::{Frame, Message, *};
 use hive_election_api::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime, *};
 use hive_election_api::{
-    CopyCount, DataSetState, Member, Membership, NodeProblems, Place, Position, StoredRank,
-    SyncState, VolumeState, WriteLevel,
+    CopyCount, DataLoss, DataOrigin, DataSetHistory, DataSetState, Member, Membership,
+    NodeProblems, Place, Position, StoredRank, SyncState, VolumeState, WriteLevel,
 };
 use serde::de::{self, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -234,7 +234,7 @@ pub fn decode_body(kind: u8, body: &[u8], minor: u16) -> Result<Option<Frame>, C
 /// | 1.10 | `data_set` |
 /// | 1.11 | `counts_stored_copies`, `started_from` |
 /// | 1.12 | none, but `lost_members` in marker acknowledgements |
-/// | 1.13 | `awaits_second_copy` |
+/// | 1.13 | `awaits_second_copy`, `history` |
 fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const TERMS: usize = 1 + 1 + 1 + 1 + 8;
     const MEMBERS: usize = 8 + 4 + 8 + 1;
@@ -244,7 +244,7 @@ fn missing_fields_padding(kind: u8, minor: u16) -> &'static [u8] {
     const SINCE_MINOR_9: usize = 1 + 1 + 1 + 8 + 8 + 1 + 1 + SINCE_MINOR_10;
     const SINCE_MINOR_10: usize = 1 + SINCE_MINOR_11;
     const SINCE_MINOR_11: usize = 1 + 1 + SINCE_MINOR_13;
-    const SINCE_MINOR_13: usize = 1;
+    const SINCE_MINOR_13: usize = 1 + 1;
     match (kind, minor) {
         (kind::HEARTBEAT, 0) => &[0; 2 + 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
         (kind::HEARTBEAT, 1) => &[0; 8 + 6 + 4 + TERMS + MEMBERS + SYNC + PLACE],
@@ -519,8 +519,24 @@ wire!(
         counts_stored_copies: bool,
         started_from: Option<WirePosition>,
         awaits_second_copy: bool,
+        history: Option<WireDataSetHistory>,
     }
 );
+
+wire!(WireDataSetHistory is DataSetHistory {
+    lineage: WireHexId,
+    restores: u8,
+    origin: u8,
+    since: Option<u64>,
+    loss: Option<WireDataLoss>,
+    keys: u64,
+    replicated_term: u64,
+    replicated_offset: u64,
+});
+
+tags!(DataOrigin as "origin" { Unknown = 1, Empty = 2, Adopted = 3, Backup = 4, Import = 5 });
+
+wire!(WireDataLoss is DataLoss { at: u64, keys: u64, bytes: u64 });
 
 wire!(WireDataSetState is DataSetState { writes: u8, held_back: Option<WireHexId> });
 

@@ -73,6 +73,7 @@ pub use timing::{
     MIN_RESYNC_BACKOFF, REPLY_TIMEOUT,
 };
 pub use volume::{
-    AOF_SETTINGS, FirstRewrite, ShardOrder, ShardRecord, ShardVolume, ShardVolumeState,
-    VolumeReport, examine_volume, forget_last_write, replay_problem, start_failure,
+    AOF_SETTINGS, FirstRewrite, HistoryFile, ShardOrder, ShardRecord, ShardVolume,
+    ShardVolumeState, VolumeReport, examine_volume, forget_last_write, replay_problem,
+    start_failure,
 };

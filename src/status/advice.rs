@@ -7,6 +7,7 @@
 //! `Installation::fill` translates its words and its `{placeholders}`.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,8 +26,9 @@ pub enum Platform {
 /// Each placeholder with its text on Kubernetes, under Compose and under systemd. `{}` takes the
 /// arguments of a placeholder such as `{redis-cli: SCRIPT KILL}`.
 #[rustfmt::skip]
-const PLATFORM_TEXTS: [(&str, [&str; 3]); 11] = [
+const PLATFORM_TEXTS: [(&str, [&str; 3]); 12] = [
     ("redis-hive", ["{kubectl} exec {pod} -c hive -- redis-hive", "docker compose exec -T hive-{number} redis-hive", "{ssh}redis-hive"]),
+    ("redis-hive with input", ["{kubectl} exec -i {pod} -c hive -- redis-hive", "{redis-hive}", "{redis-hive}"]),
     ("beside redis", ["{kubectl} exec {pod} -c redis -- ", "docker compose exec redis-{number} ", "{ssh}sudo "]),
     ("redis log", ["{kubectl} logs {pod} -c redis --tail=50", "docker compose logs --tail=50 redis-{number}", "{ssh}sudo tail -n 50 /var/log/redis/redis-server.log"]),
     ("sidecar log", ["{kubectl} logs {pod} -c hive --tail=50", "docker compose logs --tail=50 hive-{number}", "{ssh}sudo journalctl -n 50 -u redis-hive"]),
@@ -94,6 +96,11 @@ pub struct Installation {
     pub tls_options: String,
     /// `--redis-memory-limit` in bytes; 0 if it is not known.
     pub memory_limit: u64,
+    /// The name of the hive; empty if it is not known.
+    pub hive: String,
+    /// Where the sidecars write backups, and where they keep data that a full sync replaces.
+    pub backup_dir: Option<PathBuf>,
+    pub rescue_dir: Option<PathBuf>,
 }
 
 impl Installation {
@@ -112,10 +119,10 @@ impl Installation {
             steps.splice(0..0, self.explain_unknown_names(&steps));
         }
         let advice = join_steps(&steps);
-        steps.push(Step {
+        steps.extend((!problem.code.is_recent_event()).then(|| Step {
             text: "You are done when this command no longer reports the problem:".to_owned(),
             commands: vec![self.fill("{redis-hive} status", &self.me)],
-        });
+        }));
         Diagnosis {
             code: entry.id.to_owned(),
             level: entry.severity.as_str().to_owned(),
@@ -233,6 +240,9 @@ impl Installation {
             "data" => self.data_dir.clone(),
             "twice the memory" if self.memory_limit == 0 => "SIZE".into(),
             "twice the memory" => format!("{}Mi", self.memory_limit >> 19),
+            "hive" => name_or(self.hive.trim_end_matches('.'), "HIVE").into(),
+            "backups" => self.describe_dir("--backup-dir", self.backup_dir.as_ref()),
+            "rescued files" => self.describe_dir("--rescue-dir", self.rescue_dir.as_ref()),
             "tls" => self.tls_options.clone(),
             _ => {
                 let (wanted, arguments) = placeholder.split_once(':').unwrap_or((placeholder, ""));
@@ -241,6 +251,14 @@ impl Installation {
                 let text = text.map(|it| self.expand(&it.replace("{}", arguments), node));
                 text.unwrap_or_else(|| format!("{{{placeholder}}}"))
             }
+        }
+    }
+
+    fn describe_dir(&self, flag: &str, dir: Option<&PathBuf>) -> String {
+        match dir {
+            Some(dir) => format!("in {}", dir.display()),
+            None if self.hive.is_empty() => format!("in `{flag}`"),
+            None => format!("only with `{flag}`, which is not set"),
         }
     }
 

@@ -284,8 +284,11 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
 
     ClusterDataLost "cluster-data-lost" Notice
         says "shard {} has lost data at {}: {}"
-        means "The master of this shard failed while no replica was in sync, so a Redis with older data, or with none, took over. The shard works again, but the missing writes are gone. This warning stays until the sidecar of {pod} restarts, but do not restart it just for that."
-        advice ["Tell the owners of the applications. If they need the lost keys, restore a backup into a separate cluster, and copy the keys from there. The log of the sidecar shows what happened:",
+        means "The master of this shard failed while no replica was in sync, so a Redis with older data, or with none, took over. The shard works again, but the missing writes are gone. This warning stays for a day. It does not change the exit code of `status`, and blocks no rollout."
+        advice ["Tell the owners of the applications. If they can do without the lost data, as with a cache, you need no restore.",
+            "Find the newest backup from before the loss, and copy it now, because new backups replace old ones. Backups are on your backup volume or in your bucket (chart value `backup`). With volumes, a pod of this shard may also have kept its old files in {data}/rescued.",
+            "Restore that backup into a separate cluster (docs/cluster/backup.md#restore), and copy the lost keys from there.",
+            "The log of the sidecar shows what happened:",
             "$ {sidecar log}"]
         see "reference/cluster.md#redishiveclusterdatalost";
     ClusterIoThreads "cluster-io-threads" Notice

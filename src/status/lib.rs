@@ -10,6 +10,7 @@ pub mod advice;
 mod awaited_disks;
 pub mod chart_history;
 mod cluster_problems;
+pub mod data_set;
 pub mod hive_problems;
 pub mod journal;
 pub mod metrics;
@@ -24,6 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use awaited_disks::STILL_LOADING;
+use data_set::DataSetStatus;
 use hive_election_api::string_enum;
 pub use journal::{Transition, TransitionKind};
 use node_names::{NodeDirectory, NodeNames};
@@ -31,7 +33,9 @@ pub use problem::Diagnosis;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-pub use time::{format_compact_utc, format_timestamp, parse_compact_utc, timestamp_now};
+pub use time::{
+    format_compact_utc, format_minute, format_timestamp, parse_compact_utc, timestamp_now,
+};
 use tokio::time::Instant;
 
 /// How long a pod stays ready without a route to a master. An election is no reason to remove pods
@@ -107,6 +111,8 @@ pub struct Status {
     /// How many replicas the hive should have, including those of missing nodes.
     #[serde(default)]
     pub expected_replicas: usize,
+    #[serde(default)]
+    pub data_set: DataSetStatus,
     /// The local Redis.
     pub redis: RedisStatus,
     /// The other nodes that this node knows.

@@ -205,12 +205,19 @@ pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
     diagnosed.into_iter().map(|(_, diagnosed)| diagnosed).collect()
 }
 
-/// Removes the reports of recent events that cause no problem now, and returns them. They stay for a while
-/// after the hive has recovered, and must not block those who wait for that.
+impl Code {
+    /// Whether this is still reported for a while after its cause has ended.
+    pub(crate) fn is_recent_event(self) -> bool {
+        use Code::{ClientMemory, ClusterDataLost, DataLost, RedisRestarts};
+        matches!(self, DataLost | ClusterDataLost | RedisRestarts | ClientMemory)
+    }
+}
+
+/// Removes the recent events that cause no problem now, and returns them. They must not block those who
+/// wait for the hive to recover.
 pub fn take_warnings(problems: &mut Vec<DiagnosedProblem>) -> Vec<DiagnosedProblem> {
-    const RECENT_EVENTS: [Code; 2] = [Code::RedisRestarts, Code::ClientMemory];
     let causes: Vec<Code> = problems.iter().filter_map(|it| it.cause).collect();
-    let is_warning = |code| RECENT_EVENTS.contains(&code) && !causes.contains(&code);
+    let is_warning = |code: Code| code.is_recent_event() && !causes.contains(&code);
     problems.extract_if(.., |it| is_warning(it.problem.code)).collect()
 }
 
@@ -261,6 +268,10 @@ impl From<&DiagnosedProblem> for Diagnosis {
 impl Diagnosis {
     pub fn is(&self, code: Code) -> bool {
         self.code == code.entry().id
+    }
+
+    pub fn is_loss(&self) -> bool {
+        self.is(Code::DataLost) || self.is(Code::ClusterDataLost)
     }
 
     pub fn is_outage(&self) -> bool {

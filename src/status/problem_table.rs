@@ -329,6 +329,18 @@ with_cluster_problems! {
 
     // Risks: one more failure may cost data or service.
 
+    DataLost "data-lost" Risk
+        says "the hive has lost data at {}: {}"
+        means "The hive continues without this data, so applications may find keys missing or outdated. This warning stays for a day, or until a restore. It does not change the exit code of `status`, and blocks no rollout."
+        advice ["Tell the owners of the applications. If they can do without the lost data, as with a cache, you need no restore.",
+            "Find the newest file from before the loss, and copy it to your machine now, because new backups replace old ones. The sidecars write backups {backups}. They keep rescued data of former masters {rescued files}. If you upload backups (chart value `backup.objectStorage`), look in that bucket too.",
+            "A restore removes everything that was written since the loss, so save that first. To copy only the missing keys instead, follow the manual:",
+            "$ {redis-hive} backup - >since-the-loss.rdb",
+            "Replace all data by your FILE:",
+            "$ {redis-hive with input} restore - --hive {hive} --discard <FILE",
+            "Find out why the Redis servers have ended, so that it does not happen again:",
+            "$ {last exits}"]
+        see "operate/restore.md#status-reports-a-loss";
     Paused "paused" Risk
         says "failovers are paused until {}"
         means "Someone has paused the hive, usually for maintenance. If the master or its sidecar fails during the pause, no replica takes over, and broken replication is not repaired. The pause itself loses no data."

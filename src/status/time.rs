@@ -16,6 +16,11 @@ pub fn format_timestamp(unix_ms: u64) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
+/// Shortens a result of [`format_timestamp`] to `2026-11-21 06:00 UTC`.
+pub fn format_minute(timestamp: &str) -> String {
+    timestamp.get(..16).unwrap_or_default().replace('T', " ") + " UTC"
+}
+
 /// Formats a time as `20261121T090000Z`, the form in the names of backup files.
 pub fn format_compact_utc(time: SystemTime) -> String {
     let timestamp = format_timestamp(unix_ms(time));

@@ -209,6 +209,35 @@ impl AnnotatingReader<'_> {
             counts_stored_copies: self.bool("counts_stored_copies")?,
             started_from: self.option("started_from", Self::position)?,
             awaits_second_copy: self.bool("awaits_second_copy")?,
+            history: self.option("history", Self::history)?,
+        })
+    }
+
+    fn history(&mut self, name: &str) -> ReadResult<DataSetHistory> {
+        let field = |field: &str| format!("{name}.{field}");
+        Ok(DataSetHistory {
+            lineage: self.id(&field("lineage"))?,
+            restores: self.u8(&field("restores"))?,
+            origin: match self.u8(&field("origin"))? {
+                1 => DataOrigin::Unknown,
+                2 => DataOrigin::Empty,
+                3 => DataOrigin::Adopted,
+                4 => DataOrigin::Backup,
+                5 => DataOrigin::Import,
+                tag => return Err(format!("{name}.origin {tag}")),
+            },
+            since: self.option(&field("since"), Self::u64)?.map(WallTime),
+            loss: self.option(&field("loss"), |it, name| {
+                let mut number = |field: &str| it.u64(&format!("{name}.{field}"));
+                Ok(DataLoss {
+                    at: WallTime(number("at")?),
+                    keys: number("keys")?,
+                    bytes: number("bytes")?,
+                })
+            })?,
+            keys: self.u64(&field("keys"))?,
+            replicated_term: self.term(&field("replicated_term"))?,
+            replicated_offset: self.u64(&field("replicated_offset"))?,
         })
     }
 

@@ -13,7 +13,7 @@ use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::Code;
 use hive_status::{
     Diagnosis, Mode, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
-    RouteKind, Status,
+    RouteKind, Status, format_minute,
 };
 
 use super::problems::{group_by_cause, group_problems, problem_lines};
@@ -79,11 +79,19 @@ pub(super) fn cluster_lines(
     }
     let mut lines: Vec<_> = status.overview().iter().map(|line| plain(line)).collect();
     let mut groups = group_by_cause(status.diagnosis.clone());
+    groups.retain(|group| !group.cause.is_loss());
     for group in groups.iter_mut().filter(|it| status.warnings.contains(&it.cause.text)) {
         group.cause = as_warning(&group.cause);
     }
     lines.splice(1..1, problem_lines(&groups, detail, width));
-    lines
+    [loss_lines(&status.diagnosis, width), lines].concat()
+}
+
+/// A loss stands above all else, and never takes the place of a problem's steps.
+fn loss_lines(warnings: &[Diagnosis], width: usize) -> Vec<StyledLine> {
+    let losses = group_by_cause(warnings.iter().filter(|it| it.is_loss()).cloned().collect());
+    let title = losses.first().map(|_| (TextStyle::Bad, "DATA WAS LOST.".to_owned()));
+    title.into_iter().chain(problem_lines(&losses, DetailLevel::Brief, width)).collect()
 }
 
 /// The whole page, for a terminal of this width.
@@ -109,7 +117,9 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
         }
     }
     let fit = |(style, line): StyledLine| (style, truncate_line(sanitize(&line).trim_end(), width));
-    groups.extend(group_by_cause(status.warnings.iter().map(as_warning).collect()));
+    let warnings = status.warnings.iter().filter(|it| !it.is_loss()).map(as_warning);
+    groups.extend(group_by_cause(warnings.collect()));
+    let first = loss_lines(&status.warnings, width).into_iter().chain(first);
     first.chain(problem_lines(&groups, detail, width)).chain(lines.into_iter().map(fit)).collect()
 }
 
@@ -150,6 +160,7 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> Vec<StyledLin
     let mut lines = vec![
         (TextStyle::Bold, health_line(status, problems, width)),
         plain_line(format!("master {master}, epoch {}", status.epoch)),
+        plain_line(format!("data {}", status.data_set)),
     ];
     if problems > 0 && status.master.is_some() {
         lines.push(plain_line(format!("replicas {}", replicas_summary(status).concat())));
@@ -163,6 +174,7 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> Vec<StyledLin
 /// The name of the hive, followed by `healthy` or the number of problems.
 fn health_line(status: &Status, problems: usize, width: usize) -> String {
     let health = match problems {
+        0 if status.data_set.loss.is_some() => "running again after a loss".to_owned(),
         0 if status.warnings.is_empty() => "healthy".to_owned(),
         0 => format!("healthy, with {}", format_count(status.warnings.len() as u64, "warning")),
         1 => "1 problem".to_owned(),
@@ -205,9 +217,13 @@ fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
         (TextStyle::Plain, text)
     };
     let mut lines = vec![
-        (TextStyle::Good, health_line(status, 0, width)),
+        (
+            if status.warnings.is_empty() { TextStyle::Good } else { TextStyle::Bold },
+            health_line(status, 0, width),
+        ),
         labelled_line("master", &master_summary(status)),
         labelled_line("replicas", &replicas_summary(status)),
+        labelled_line("data", &[status.data_set.to_string()]),
         labelled_line("mode", &[describe_mode(status)]),
         labelled_line("disk", &[describe_disk(status)]),
         labelled_line("backups", &[describe_backups(status)]),
@@ -238,9 +254,7 @@ fn master_summary(status: &Status) -> Vec<String> {
     let machine = machine_name(status, master.ip());
     parts.extend((!machine.is_empty()).then(|| format!(" on {machine}")));
     if let Some(since) = master_since(status.master, &status.transitions) {
-        // Cut the timestamp after the minute: `2026-11-18T11:06` has 16 characters.
-        let minute = since.at.get(..16).unwrap_or_default().replace('T', " ");
-        parts.push(format!(", since {minute} UTC{}", or_earlier(since)));
+        parts.push(format!(", since {}{}", format_minute(&since.at), or_earlier(since)));
     }
     parts
 }

@@ -26,9 +26,9 @@ use crate::rules::{
     CountEvent, PauseState, SyncReplicas, bootstrap, compat, ranking, surviving_master, volume,
 };
 use crate::{
-    AdminResult, BackupOffer, CopyState, DataCopy, DataSource, Election, FirstData, LineageId,
-    NodeId, NodeRole, OperationId, OperationRequest, OperationView, Outcome, RedisAddr, RedisOrder,
-    RedisRole, ReplId, ReplicationInfo, RunId, StoredCopy, Term, Time, VolumeState,
+    AdminResult, BackupOffer, CopyState, DataCopy, DataOrigin, DataSource, Election, FirstData,
+    LineageId, NodeId, NodeRole, OperationId, OperationRequest, OperationView, Outcome, RedisAddr,
+    RedisOrder, RedisRole, ReplId, ReplicationInfo, RunId, StoredCopy, Term, Time, VolumeState,
 };
 
 /// An operation ends if no master has its data for this long. An election normally takes less than
@@ -387,6 +387,11 @@ impl Election {
             master.filter(|it| it.info.role == RedisRole::Master && restored.is_held_by(it));
         if serving.is_some() {
             restored.served_at = now;
+            let origin = match restored.source {
+                DataSource::Import => DataOrigin::Import,
+                DataSource::File(_) | DataSource::Backup(_) => DataOrigin::Backup,
+            };
+            self.history.record_origin(&self.facts, &self.sync, origin);
         }
         let window = self.facts.settings.peer_timeout;
         if self

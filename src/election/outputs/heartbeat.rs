@@ -155,6 +155,7 @@ impl Election {
             counts_stored_copies: !facts.settings.waits_for_all_volumes,
             started_from: facts.started_from(),
             awaits_second_copy: facts.role.is_leader() && self.backoff.holds_clients(facts),
+            history: self.history.get(),
             backup_offer: Some(self.operations.backup_offer()),
         }
     }
@@ -262,8 +263,8 @@ impl HeartbeatTracker {
 fn without_volatile_fields(heartbeat: &Heartbeat) -> Heartbeat {
     let mut stable = heartbeat.clone();
     (stable.start_age_ms, stable.wall_time, stable.pause_left_ms) = (0, WallTime(0), None);
-    // Problems are only displayed, so they can wait for the next interval.
-    stable.problems = NodeProblems::default();
+    // These are only displayed, so they can wait for the next interval.
+    (stable.problems, stable.history) = (NodeProblems::default(), None);
     stable.wants_reply &= stable.role != NodeRole::Leader;
     stable.heard_peers.iter_mut().for_each(|heard| heard.seq = 0);
     stable.leaders.iter_mut().for_each(|known_leader| known_leader.age_ms = 0);

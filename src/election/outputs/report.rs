@@ -244,6 +244,7 @@ impl Election {
             witness: facts.settings.witness,
             redis_unreachable: facts.is_redis_unreachable(),
             is_usable: facts.is_usable() && !volume::is_unrecorded(facts, &self.pause),
+            history: self.history.get(),
             failover_delay: self.backoff.delay(facts),
             ranks_by_offset: !compat::ranks_by_term(facts),
         }

@@ -542,6 +542,8 @@ impl Election {
         }
         match surviving {
             Some(surviving) => {
+                let copy = self.facts.copy_of_surviving_master(&surviving);
+                self.history.record_winner(&self.facts, &self.sync, &copy);
                 self.set_candidacy_step(CandidacyStep::KeepsMaster(surviving.master))
             }
             None => self.close_route_and_fence(),
@@ -657,6 +659,7 @@ impl Election {
             let reason = String::from("the local Redis began to load");
             return self.abandon_candidacy(reason, None);
         }
+        self.history.record_winner(&self.facts, &self.sync, &copy);
         self.set_candidacy_step(CandidacyStep::Promoting(copy.info));
         self.report_phase(Phase::Promote);
         self.facts.volume.plan_promotion(cold_start::promoted_copy(&self.facts, &copy));

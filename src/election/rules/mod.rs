@@ -10,6 +10,7 @@ pub(crate) mod candidacy;
 pub(crate) mod cold_start;
 pub(crate) mod compat;
 mod copy_count;
+mod data_loss;
 mod failover_backoff;
 mod lease;
 pub(crate) mod master_move;
@@ -29,6 +30,7 @@ pub(crate) mod volume;
 
 pub(crate) use better_reach::ReachTracker;
 pub(crate) use copy_count::CountEvent;
+pub(crate) use data_loss::HistoryTracker;
 pub(crate) use failover_backoff::FailoverBackoff;
 pub(crate) use lease::Lease;
 pub(crate) use master_move::MoveReason;

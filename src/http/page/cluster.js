@@ -1,6 +1,6 @@
 // The page of a Redis Cluster: polls the status of this node, and shows it.
 
-import { byCause, listProblems } from './problems.js';
+import { byCause, dataSetWords, isLoss, listProblems } from './problems.js';
 import { clockTime, count, el, setText, svg, syncList } from './text.js';
 
 const SLOTS = 16384;
@@ -78,10 +78,11 @@ function showProblems() {
   const waits = causes.filter((it) => it.inProgress);
   const problems = status.problems.filter((text) => !waits.some((it) => it.text === text || it.effects.includes(text)));
   const down = SLOTS - status.writable_slots;
-  const state = down > 0 ? 'bad' : problems.length + warnings.length > 0 ? 'warn' : 'good';
+  const loss = causes.some(isLoss) ? 'Data was lost · ' : '';
+  const state = down > 0 || loss ? 'bad' : problems.length + warnings.length > 0 ? 'warn' : 'good';
   const mark = { good: '✓', warn: '▲', bad: '✕' }[state];
   const writes = down > 0 ? `${number(down)} of ${number(SLOTS)} slots take no writes` : 'All slots take writes';
-  const words = [`${mark} ${status.unknown ? 'The state of the cluster is not known here' : writes}`, problems.length > 0 ? count(problems.length, 'problem') : 'no problems'];
+  const words = [`${mark} ${loss}${status.unknown ? 'The state of the cluster is not known here' : writes}`, problems.length > 0 ? count(problems.length, 'problem') : 'no problems'];
   if (warnings.length > 0) words.push(count(warnings.length, 'warning'));
   find('problems').dataset.state = state;
   setText(find('summary'), words.join(' · '));
@@ -99,6 +100,7 @@ function showResize() {
 }
 
 function showShards() {
+  setText(find('data'), `Data set: ${dataSetWords(status.data_set)}`);
   const outline = ([first, last]) => `M${first} 0H${last + 1}V1H${first}Z`;
   const area = (it) => {
     const attributes = { class: it.writable_slots > 0 ? colour(it.shard) : 'down', d: it.ranges.map(outline).join('') };

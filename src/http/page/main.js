@@ -6,7 +6,7 @@ import { showDetails } from './details.js';
 import { drawHive } from './drawing.js';
 import { listen } from './live.js';
 import * as model from './model.js';
-import { byCause, listProblems } from './problems.js';
+import { byCause, dataSetWords, isLoss, listProblems } from './problems.js';
 import { ago, bytes, clockTime, count, duration, el, setText, shorten, syncList } from './text.js';
 
 const MAX_TRANSITIONS = 256;
@@ -149,10 +149,11 @@ function showProblems(all) {
   const found = model.problems(status, all);
   const outage = found.some((it) => it.outage);
   const warnings = byCause(status.warnings ?? []);
-  const state = outage ? 'bad' : found.length + warnings.length > 0 ? 'warn' : 'good';
+  const loss = warnings.some(isLoss) && 'Data was lost';
+  const state = outage || loss ? 'bad' : found.length + warnings.length > 0 ? 'warn' : 'good';
   const mark = { good: '✓', warn: '▲', bad: '✕' }[state];
   const counts = [found.length ? count(found.length, 'problem') : 'no problems', warnings.length && count(warnings.length, 'warning')];
-  const words = `${mark} ${[model.writesWords(status, outage), ...counts].filter(Boolean).join(' · ')}`;
+  const words = `${mark} ${[loss, model.writesWords(status, outage), ...counts].filter(Boolean).join(' · ')}`;
   find('problems').dataset.state = state;
   setText(find('summary'), words);
   listProblems(find('problem-list'), [...found, ...warnings]);
@@ -174,7 +175,9 @@ function showAnswers(all, history) {
   const change = status.change ? `${status.change}. ` : '';
   const why = status.master === null ? model.whyNoMaster(status) : model.whyWords(transition);
   setText(find('why'), `${change}${why}`);
-  const lost = model.loss(transition);
+  setText(find('data'), dataSetWords(status.data_set));
+  const lostAt = status.data_set?.loss?.at;
+  const lost = lostAt ? { words: `yes, ${ago(now - Date.parse(lostAt))}`, state: 'bad' } : model.loss(transition);
   setText(find('loss'), status.master === null ? '–' : lost.words).dataset.state = lost.state;
   setText(find('mode'), status.mode ?? 'durable or persistent');
   if (status.sync) {

@@ -22,9 +22,20 @@ export function byCause(diagnosis) {
   return found;
 }
 
-/** Shows each cause with its consequences, its meaning, and a link to the manual. Only the first has its steps unfolded. */
+/** Since when the data exists, and how it began. */
+export function dataSetWords({ since = null, origin = 'unknown' } = {}) {
+  const began = { empty: 'empty', adopted: 'with the keys that a Redis had', backup: 'from a backup', import: 'from an import' };
+  return since ? `since ${since.slice(0, 16).replace('T', ' ')} UTC, began ${began[origin]}` : 'no sidecar knows when it began';
+}
+
+export function isLoss(problem) {
+  return ['data-lost', 'cluster-data-lost'].includes(problem.codes[0]);
+}
+
+/** Shows each cause with its consequences, its meaning, and a link to the manual. A loss comes first, and only the first has its steps unfolded. */
 export function listProblems(list, found) {
-  const items = found.map((it, at) => ({ ...it, first: at === 0, key: `${at === 0} ${it.text.replace(/\d+ s\b/g, '')}` }));
+  const sorted = [...found.filter(isLoss), ...found.filter((it) => !isLoss(it))];
+  const items = sorted.map((it, at) => ({ ...it, first: at === 0, key: `${at === 0} ${it.text.replace(/\d+ s\b/g, '')}` }));
   const create = ({ first }) => {
     const advice = el('details', { open: first ? '' : null }, el('summary', {}, 'What to do'), el('ol'));
     return el('li', {}, el('span'), el('ul'), el('p'), advice, el('a'));

@@ -7,6 +7,7 @@
 
 mod aof;
 mod before_start;
+mod history_file;
 mod loading;
 mod record_file;
 mod rescued_aofs;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
+pub use self::history_file::HistoryFile;
 pub use aof::AOF_SETTINGS;
 use aof::{Aof, AofFiles, with_path};
 pub use before_start::forget_last_write;

@@ -106,7 +106,10 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
             4 + options + 8 + 8 + names.sum::<usize>()
         });
         let data_set = heartbeat.data_set.map(|it| 2 + 20 * usize::from(it.held_back.is_some()));
-        let since_1_13 = 1;
+        let history = heartbeat.history.map(|it| {
+            48 + 8 * usize::from(it.since.is_some()) + 24 * usize::from(it.loss.is_some())
+        });
+        let since_1_13 = 1 + 1 + history.unwrap_or(0);
         let since_1_11 =
             1 + 1 + (2 * 20 + 3 * 8) * usize::from(heartbeat.started_from.is_some()) + since_1_13;
         let since_1_10 = 1 + data_set.unwrap_or(0) + since_1_11;
@@ -117,7 +120,8 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         let sync = 4 + 4 + 4 + 1 + 8 * usize::from(!heartbeat.sync.copy.counts()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
-        let of_1_12 = Heartbeat { awaits_second_copy: false, ..Heartbeat::clone(heartbeat) };
+        let of_1_12 =
+            Heartbeat { awaits_second_copy: false, history: None, ..Heartbeat::clone(heartbeat) };
         let of_1_10 =
             Heartbeat { counts_stored_copies: false, started_from: None, ..of_1_12.clone() };
         let of_1_9 = Heartbeat { data_set: None, ..of_1_10.clone() };
@@ -274,8 +278,8 @@ fn giant_lengths_are_refused_without_allocation() {
     }
     let (_, frame) = examples::golden_frames().swap_remove(0);
     let heartbeat = codec::encode(&frame);
-    // The lengths of the five lists come right before the last 121 bytes of this heartbeat.
-    let lists = heartbeat.len() - 121 - 5 * 8;
+    // The lengths of the five lists come right before the last 122 bytes of this heartbeat.
+    let lists = heartbeat.len() - 122 - 5 * 8;
     for (list, length) in (0..5).flat_map(|list| [65, 257, 1 << 32, u64::MAX].map(|l| (list, l))) {
         let mut bytes = heartbeat.to_vec();
         bytes[lists + list * 8..][..8].copy_from_slice(&length.to_be_bytes());

@@ -308,6 +308,7 @@ fn starting_heartbeat() -> Heartbeat {
         counts_stored_copies: false,
         started_from: None,
         awaits_second_copy: false,
+        history: None,
     }
 }
 
@@ -411,6 +412,20 @@ fn leader_heartbeat() -> Heartbeat {
             epoch: Epoch(4),
         }),
         awaits_second_copy: true,
+        history: Some(hive_election::DataSetHistory {
+            lineage: HexId([0x78; 20]),
+            restores: 2,
+            origin: hive_election::DataOrigin::Backup,
+            since: Some(WallTime(1_700_000_000_000)),
+            loss: Some(hive_election::DataLoss {
+                at: WallTime(1_700_000_060_000),
+                keys: 0,
+                bytes: 512,
+            }),
+            keys: 70,
+            replicated_term: Term::from_number(3),
+            replicated_offset: 4_096,
+        }),
         data_set: Some(hive_election::DataSetState {
             writes: hive_election::WriteLevel::Confirmed,
             held_back: Some(HexId([0x7a; 20])),

@@ -166,6 +166,20 @@ impl FrameGenerator {
             counts_stored_copies: self.bool(),
             started_from: self.option(Self::position),
             awaits_second_copy: self.bool(),
+            history: self.option(|it| hive_election::DataSetHistory {
+                lineage: it.id(),
+                restores: it.u32() as u8,
+                origin: hive_election::DataOrigin::ALL[it.u32() as usize % 5],
+                since: it.option(Self::u64).map(WallTime),
+                loss: it.option(|it| hive_election::DataLoss {
+                    at: WallTime(it.u64()),
+                    keys: it.u64(),
+                    bytes: it.u64(),
+                }),
+                keys: it.u64(),
+                replicated_term: Term::from_number(it.u64()),
+                replicated_offset: it.u64(),
+            }),
             data_set: self.option(|it| {
                 use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
                 let writes = [Unwritten, Written, Confirmed][it.u32() as usize % 3];

@@ -70,7 +70,7 @@ fn expected_from_1_3(name: &str) -> Frame {
         (heartbeat.backup_offer, heartbeat.last_write, heartbeat.handover) = Default::default();
         (heartbeat.volume, heartbeat.data_set) = (None, None);
         (heartbeat.counts_stored_copies, heartbeat.started_from) = (false, None);
-        heartbeat.awaits_second_copy = false;
+        (heartbeat.awaits_second_copy, heartbeat.history) = (false, None);
         (heartbeat.ranking, heartbeat.peers_ranking, heartbeat.summary_replid2s) = (0, 0, vec![]);
     }
     match &mut frame.message {

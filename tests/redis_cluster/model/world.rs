@@ -437,6 +437,7 @@ impl World {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: false,
+            data_set: Default::default(),
             master_change: None,
         };
         self.data_losses += usize::from(sidecar.decider.observe(self.now, &mut report));

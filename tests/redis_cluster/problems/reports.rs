@@ -116,6 +116,7 @@ impl Reports {
                 notes: Vec::new(),
                 problems: Vec::new(),
                 has_just_changed: false,
+                data_set: Default::default(),
                 master_change: None,
             },
             error: None,

@@ -56,6 +56,7 @@ fn bare_heartbeat(epoch: Epoch, pause: Option<Pause>) -> Heartbeat {
         counts_stored_copies: false,
         started_from: None,
         awaits_second_copy: false,
+        history: None,
         membership: Default::default(),
         abstains: false,
         sync: Default::default(),

@@ -7,6 +7,7 @@
 
 pub mod acting_leader;
 pub mod address_reuse;
+pub mod data_loss;
 pub mod empty_nodes;
 pub mod failover;
 pub mod freezes;

@@ -340,6 +340,9 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
     // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
     let timeout = CONVERGENCE_TIMEOUT + 10 * SEC * u64::from(!world.has_any_copy());
     let may_lose = !(plan.lossless || plan.sync) || world.people.gave_up_writes;
+    if !may_lose {
+        world.check_no_loss_is_reported();
+    }
     let mut outcome = world.audit(timeout);
     if !may_lose && outcome.lost > 0 {
         let (lost, invariant) = (outcome.lost, if plan.sync { 46 } else { 43 });

@@ -309,6 +309,18 @@ impl World {
     }
 }
 
+/// INV-61: a run that may lose nothing raises no false alarm.
+impl World {
+    pub(crate) fn check_no_loss_is_reported(&mut self) {
+        for host in self.own_hosts() {
+            let sidecar = self.hosts[host].sidecar.as_ref();
+            if let Some(loss) = sidecar.and_then(|it| it.election.status().history?.loss) {
+                self.record_violation("INV-61", host, || format!("reports {loss:?}"));
+            }
+        }
+    }
+}
+
 /// INV-56: a node that is reported as safe to stop can be stopped.
 impl World {
     /// Follows the advice of the status amid the faults of a run, if there is any advice now. A
