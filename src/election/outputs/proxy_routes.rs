@@ -174,6 +174,7 @@ impl Election {
     /// Whether to hold clients for a moment because a new master is not ready for their writes.
     fn should_wait_for_new_master(&mut self, leadership: &Leadership) -> bool {
         let is_unready = awaits_replicas(&self.facts, leadership)
+            || self.backoff.awaits_term(&self.facts, leadership)
             || volume::awaits_first_record(&self.facts, leadership);
         let (limit, now) = (self.facts.settings.stretch(REPLICA_ATTACH_TIMEOUT), self.facts.now());
         self.routing.update_master_wait(leadership.master.run_id, is_unready, limit, now)

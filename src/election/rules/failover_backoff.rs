@@ -69,6 +69,18 @@ impl FailoverBackoff {
         leader.is_some_and(|heartbeat| heartbeat.awaits_second_copy)
     }
 
+    /// Whether the successor of a hung master is about to get the term of its epoch. If a request blocked
+    /// it before that, the old master would wake with the better copy, and the master would move again.
+    pub(crate) fn awaits_term(&self, facts: &Facts, leadership: &Leadership) -> bool {
+        let Leadership { epoch, master, .. } = leadership;
+        let peers = facts.reachable().filter(|(_, _, it)| it.redis_responsive);
+        let mut copies =
+            peers.filter_map(|(_, _, it)| it.copy).chain(facts.local.responsive_copy());
+        self.hung_at.is_some()
+            && facts.term_of(master).is_some_and(|term| term.epoch < *epoch)
+            && copies.any(|copy| copy.is_complete() && copy.info.run_id != master.run_id)
+    }
+
     /// How long the master of this leader may be silent. A person who stops its pod, or the loss of
     /// its sidecar, ends the longer wait.
     pub(crate) fn redis_timeout(&self, facts: &Facts) -> Duration {

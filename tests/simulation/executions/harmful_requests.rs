@@ -113,6 +113,9 @@ fn replace_hung_master(w: &mut World) -> usize {
 
 pub fn a_slow_request_is_repeated(w: &mut World) {
     w.start_hive();
+    // The first master keeps a write that no replica has.
+    [B, C].into_iter().for_each(|host| w.stall_stream(host));
+    w.write_some(A, 1);
     let successor = replace_hung_master(w);
     for _ in 0..6 {
         w.freeze_redis(successor, 12 * SEC);
@@ -121,7 +124,7 @@ pub fn a_slow_request_is_repeated(w: &mut World) {
         assert_all_report(w, Code::MastersHang);
         w.run_for(2 * SEC);
     }
-    w.assert_converges_without_loss(5 * SEC);
+    w.assert_converges_to(5 * SEC, w.data(successor));
 }
 
 #[test]
