@@ -126,7 +126,8 @@ impl ProblemDetector {
         let standby = dataset.standby.as_ref();
         let mut problems =
             self.hive.problems(view, write_facts(snapshot), own_problems, standby.is_some());
-        problems.extend(queued_sync_problem(view, &snapshot.redis));
+        problems
+            .extend(queued_sync_problem(view, &snapshot.redis).filter(|_| view.redis_responsive));
         if !view.witness {
             problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
         }

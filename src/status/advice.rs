@@ -54,7 +54,7 @@ const WORDS_ELSEWHERE: [(&str, &str); 3] =
     [("Kubernetes node", "host"), (" pod", " node"), (" or NetworkPolicy", "")];
 
 /// What stands in a command for a name that the sidecar does not know, and how to find that name.
-const UNKNOWN_NAMES: [(&str, &str); 5] = [
+const UNKNOWN_NAMES: [(&str, &str); 6] = [
     (
         "CONTEXT",
         "The pod runs at another site: use its kubectl context and namespace as CONTEXT and NAMESPACE.",
@@ -62,6 +62,7 @@ const UNKNOWN_NAMES: [(&str, &str); 5] = [
     ("POD", "POD stands for the name of the affected pod."),
     ("NODE", "NODE stands for the Kubernetes node on which the pod ran."),
     ("NUMBER", "NUMBER stands for the number of the affected node in the Compose file."),
+    ("SIZE", "SIZE stands for twice the present memory limit of Redis, such as 2Gi."),
     ("HOST", "HOST stands for the host of the affected node."),
 ];
 
@@ -185,7 +186,8 @@ impl Installation {
     }
 
     fn explain_unknown_names(&self, steps: &[Step]) -> Option<Step> {
-        let words = || steps.iter().flat_map(|it| &it.commands).flat_map(|it| it.split([' ', '-']));
+        let words =
+            || steps.iter().flat_map(|it| &it.commands).flat_map(|it| it.split([' ', '-', '=']));
         let used = UNKNOWN_NAMES.iter().filter(|(name, _)| words().any(|word| word == *name));
         let text = used.map(|(_, text)| *text).collect::<Vec<_>>().join(" ");
         let list = (self.platform != Platform::Systemd).then(|| self.fill("{list}", &self.me));

@@ -473,8 +473,10 @@ with_cluster_problems! {
         says "the buffers of clients, and not the data, have taken too much memory in the Redis of {}"
         means "Clients request large replies, read them slowly, or send large requests. Redis disconnects the clients with the largest buffers at `maxmemory-clients`, and until then other clients can get the error `-OOM`. Deleting keys does not help. This report stays for five minutes after the last such burst."
         advice ["Find the clients with a large `tot-mem`, and their command in `cmd`. Large reads also appear in the slow log:",
-            "$ {redis-cli: CLIENT LIST TYPE normal}",
+            "$ {redis-cli: CLIENT LIST}",
             "$ {redis-cli: SLOWLOG GET 5}",
+            "If a client still holds much memory, such as a forgotten MONITOR, disconnect it by its `id`:",
+            "$ {redis-cli: CLIENT KILL ID CLIENT_ID}",
             "Change that application so that it reads and writes in smaller parts, for example with HSCAN instead of HGETALL, and keeps up with its subscriptions. If it cannot be changed, raise the memory limit of Redis (chart value `redis.resources.limits.memory`), with which the room for clients grows."]
         see "start/production.md#size-the-memory";
     RedisAbsent "redis-absent" Risk
