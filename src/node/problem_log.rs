@@ -28,11 +28,13 @@ struct CurrentProblem {
 }
 
 impl CurrentProblem {
-    /// A problem goes on while one of its nodes has it. Sentences cannot tell problems apart, because
-    /// some count the seconds.
-    fn is_continued_by(&self, Diagnosis { code, nodes, .. }: &Diagnosis) -> bool {
+    /// A problem goes on while one of its nodes has it, because some sentences count the seconds. A missing
+    /// member keeps only its sentence once DNS no longer lists its address.
+    fn is_continued_by(&self, Diagnosis { code, nodes, text, .. }: &Diagnosis) -> bool {
         self.code == *code
-            && (self.nodes == *nodes || self.nodes.iter().any(|node| nodes.contains(node)))
+            && (self.nodes == *nodes
+                || self.logged.as_ref() == Some(text)
+                || self.nodes.iter().any(|node| nodes.contains(node)))
     }
 }
 
@@ -105,6 +107,18 @@ mod tests {
             ["[1]"]
         );
         assert!(logged_after(&[(0, &[1]), (2000, &[2]), (3000, &[2])]).is_empty());
+    }
+
+    #[test]
+    fn a_problem_goes_on_when_the_address_of_its_node_is_forgotten() {
+        let (mut log, start) = (ProblemLog::default(), Instant::now());
+        let with_address = Diagnosis { nodes: vec![[127, 0, 0, 1].into()], ..Diagnosis::default() };
+        for (problem, step) in
+            [with_address.clone(), with_address, Diagnosis::default()].into_iter().zip(0..)
+        {
+            log.update(&[problem], start + MIN_LOGGED_DURATION * step);
+        }
+        assert_eq!(log.current.iter().map(|it| it.absent_since).collect::<Vec<_>>(), [None]);
     }
 
     #[test]
