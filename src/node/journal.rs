@@ -80,6 +80,9 @@ impl JournalRecorder {
         for event in events {
             let event = Event { reason: directory.insert_names(&event.reason), ..event };
             self.logger.log(&event, &directory);
+            if let EventKind::BecameLeader(new) | EventKind::FollowedLeader(new) = &event.kind {
+                self.pending.update_winner(new, view);
+            }
             self.record_event(event, now);
         }
     }
@@ -318,6 +321,19 @@ impl PendingChange {
     fn set_copies(&mut self, copies: &[CopySummary]) {
         self.copies.clear();
         copies.iter().for_each(|copy| self.record_copy(copy));
+    }
+
+    /// The winner's copy was recorded from a heartbeat, and may have grown before the frozen copies were
+    /// compared. It would then look worse than those of its voters.
+    fn update_winner(&mut self, new: &NewLeader, view: &ElectionStatus) {
+        let master = new.leadership.master;
+        let mut copies = view.peers.iter().filter_map(|peer| peer.copy).chain(view.copy);
+        if let Some(copy) = copies.find(|it| it.info.run_id == master.run_id)
+            && let Some(recorded) = self.copies.iter_mut().find(|it| it.node == master.addr.ip)
+            && copy.info.second_offset > recorded.offset.saturating_add(1)
+        {
+            (recorded.offset, recorded.keys) = (copy.info.second_offset - 1, copy.info.keys);
+        }
     }
 
     /// Records the newest known state of one node's copy.
@@ -725,6 +741,20 @@ mod tests {
         let expected =
             ["follows", "switchover", "paused", "resumed", "resigned", "failover", "leads"];
         assert_eq!(kinds, expected);
+    }
+
+    #[test]
+    fn the_winner_is_recorded_with_the_copy_that_it_has_promoted() {
+        let (mut view, new) = (election_status(1, 1), new_leader(1, Some(2)));
+        let copy = view.copy.as_mut().expect("a copy");
+        let outdated =
+            CopySummary { offset: 0, keys: 0, ..CopySummary::new(node_id(1), Some(*copy), 100) };
+        (copy.info.run_id, copy.info.second_offset, copy.info.keys) =
+            (new.leadership.master.run_id, 51, 1);
+        let mut journal = journal_with([(0, EventKind::VotesRequested { copies: vec![outdated] })]);
+        journal.record_events(vec![event(EventKind::BecameLeader(new), "")], &view, Time(1));
+        let offer = &journal.entries.entries_after(0)[0].offers[0];
+        assert_eq!((offer.offset, offer.keys), (50, 1));
     }
 
     /// Replays the events that the winner of an election sees.
