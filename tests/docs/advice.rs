@@ -16,6 +16,9 @@ const WARNINGS: [Code; 2] = [Code::NoLease, Code::NoQuorum];
 const NOT_FOLLOWED: [Code; 4] =
     [Code::SameMachine, Code::MembersConflict, Code::OtherHistory, Code::LoginEnds];
 
+/// Problems whose commands `tests/incidents` takes from the status, and runs.
+const FOLLOWED_IN_INCIDENTS: [Code; 2] = [Code::DataLost, Code::SyncBufferLimit];
+
 fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     let changes = |line: &str| match line.split_once("$ ") {
         Some((_, command)) => CHANGING_COMMANDS.iter().any(|it| command.contains(it)),
@@ -23,6 +26,7 @@ fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     };
     entry.advice.iter().flat_map(|it| it.lines()).any(changes)
         && !WARNINGS.contains(&entry.code)
+        && !FOLLOWED_IN_INCIDENTS.contains(&entry.code)
         && !NOT_FOLLOWED.contains(&entry.code)
 }
 

@@ -37,7 +37,7 @@ use crate::helpers::old_server::{
     OLD_HOST, OldServer, Relay, assert_cutover_succeeds, bearer, wait_for_import,
     wait_for_import_text, wait_until_following,
 };
-use crate::helpers::problems::{follow_advice, wait_for_status};
+use crate::helpers::problems::{follow_advice, wait_for_data_set, wait_for_status};
 use crate::helpers::servers::{
     SILENT_LOAD_REASON, config_get, config_set, open, query, slow_down_loading,
     wait_for_loading_redis, write_keys_at_once,
@@ -95,6 +95,7 @@ fn the_hive_takes_over_while_clients_write() {
     assert_ne!(after.master, before.master);
     assert_all_have_keys(&mut hive, 1, &keys);
     wait_for_explanation(&hive, after.leader, &[], &[": ada"]);
+    wait_for_data_set(&hive, "import", false);
 }
 
 /// Writers get errors for a moment instead of waiting. After a failed cutover the server has its

@@ -12,6 +12,7 @@ use hive_test_support::cluster::{
 };
 use hive_test_support::files::{copy_dir, repo_root, temp_dir};
 use hive_test_support::redis_server::send;
+use hive_test_support::snapshots::assert_text;
 use hive_test_support::wait;
 
 use crate::full_sync::{rewrite_aof, wait_for_info};
@@ -215,6 +216,24 @@ pub fn a_takeover_by_an_old_copy_is_counted_logged_and_shown() {
     assert!(cluster.log(successor, "hive.log").contains("cluster_data_lost"));
 }
 
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_loss_of_all_servers_leads_the_status_and_outlives_a_rollout() {
+    let Some(mut cluster) = options(&[]).map(Cluster::formed) else { return };
+    cluster.write_keys("lost", 50);
+    cluster.wait_for("the sidecars have seen the keys", |it| it.nodes().all(|node| node.keys > 0));
+    cluster.all().into_iter().for_each(|node| cluster.nodes[node].kill(NodePart::Redis));
+    cluster.all().into_iter().for_each(|node| cluster.start_part(node, NodePart::Redis));
+    cluster.wait_until_complete();
+    cluster.roll_out();
+    let status = cluster.wait_until_complete();
+    assert_eq!(status.diagnosis.iter().filter(|it| it.is_loss()).count(), 3, "{status}");
+    assert!(status.data_set.loss.is_some());
+    let (code, text) = cluster.run(0, &["status"]);
+    assert_eq!(code, 0, "{text}");
+    assert_text("first_line_after_a_loss", text.lines().next().unwrap());
+}
+
 /// The alert compares this time with the times of earlier samples.
 #[test]
 #[ignore = "a part of `tests/run all`"]
@@ -225,8 +244,11 @@ fn a_cluster_that_begins_anew_shows_the_time_of_its_formation() {
             it.all().into_iter().filter_map(|node| it.metric(node, "formed_timestamp")).max()
         };
         let (first, all) = (formed_at(&cluster).expect("a time"), cluster.all());
+        let before = cluster.wait_until_complete().data_set;
+        assert_eq!((before.origin.as_str(), &before.loss), ("empty", &None));
         cluster.kill(&all);
         cluster.start_until_complete();
+        assert_eq!(cluster.wait_until_complete().data_set == before, !env.is_empty());
         assert_eq!(
             formed_at(&cluster).map(|second| second > first),
             env.is_empty().then_some(true)

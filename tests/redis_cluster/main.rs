@@ -20,6 +20,7 @@ mod dead_replica;
 mod election_timer;
 mod failover;
 mod full_sync;
+mod harmful_clients;
 mod inputs;
 mod ipv6;
 mod losses;

@@ -205,6 +205,7 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     all.iter().for_each(|node| cluster.wipe_volume(*node));
     cluster.start_until_complete();
     cluster.assert_has(&keys);
+    assert_eq!(cluster.wait_until_complete().data_set.origin, "backup");
 
     keys.extend(cluster.write_keys("new", 100));
     cluster.wait_until_replicated();

@@ -1,5 +1,6 @@
 //! Reads the status of a node, and waits for the problems that it reports.
 
+use hive_status::data_set::DataSetStatus;
 use hive_status::problem::Code;
 use hive_status::{Diagnosis, ReportedRole, Status};
 use hive_test_support::wait;
@@ -24,6 +25,18 @@ pub fn wait_for_status(
 ) -> Status {
     wait::until(&format!("node {host}: {description}"), || {
         Some(read_status(hive, host)).filter(&condition)
+    })
+}
+
+/// Waits until three nodes agree on a data set with this origin.
+#[track_caller]
+pub fn wait_for_data_set(hive: &Hive, origin: &str, has_loss: bool) -> DataSetStatus {
+    wait::within(&format!("the origin is {origin}, with a loss: {has_loss}"), LONG_TIMEOUT, || {
+        let all = [1, 2, 3].map(|host| read_status(hive, host).data_set);
+        let is_right = |it: &DataSetStatus| {
+            *it == all[0] && it.origin == origin && it.loss.is_some() == has_loss
+        };
+        if all.iter().all(is_right) { Ok(all[0].clone()) } else { Err(format!("{all:?}")) }
     })
 }
 

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use self::reports::Reports;
 use self::servers::{give_file, send_to_first, spoil_file, start_first};
-use crate::{confirmed_writes, credentials, losses, refusals, resize};
+use crate::{confirmed_writes, credentials, harmful_clients, losses, refusals, resize};
 
 enum Provocation {
     /// Changes the reports of a healthy cluster.
@@ -186,6 +186,8 @@ fn provocation(code: Code) -> Provocation {
         LoadIncomplete => {
             InTest(losses::transactions_survive_an_outage_whatever_the_user_default_may_do)
         }
+ClientMemory | RedisFull | RedisRestarts => InTest(harmful_clients::status_names_what_clients_do_to_a_server),
+RedisBusy => InTest(harmful_clients::a_stopping_master_with_an_endless_script_yields),
         ClusterDataLost => InTest(losses::a_takeover_by_an_old_copy_is_counted_logged_and_shown),
         ClusterIoThreads => {
             InTest(resize::status_names_the_cure_for_a_resize_with_io_threads_and_no_rights_are_left)
