@@ -133,9 +133,10 @@ fn needs_second_copy(
         return !facts.has_in_sync_replica(leadership);
     }
     let master = leadership.master;
-    let own = (!facts.settings.witness).then(|| facts.local.copy());
+    let own = (!facts.settings.witness).then(|| facts.local.responsive_copy());
     let peers = facts.reachable().filter(|(_, _, it)| !it.witness && !it.stopping);
-    let copies = peers.map(|(_, _, it)| it.copy).chain(own);
+    // A hung Redis may be about to die of the same request.
+    let copies = peers.map(|(_, _, it)| it.copy.filter(|_| it.redis_responsive)).chain(own);
     let mut others =
         copies.filter(|it| it.is_none_or(|it| it.info.run_id != master.run_id)).peekable();
     let has_data = |copy: DataCopy| copy.is_complete() && copy.lineage == Some(master.lineage);

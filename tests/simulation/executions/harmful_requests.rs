@@ -81,6 +81,18 @@ fn the_available_mode_serves_from_its_last_copy_after_30_seconds() {
 }
 
 #[test]
+fn a_hung_former_master_is_no_second_copy() {
+    run_on_hive(3, default_config, |w| {
+        w.write_some(A, 30);
+        w.crash_redis(A);
+        let second = wait_for_served_master(w, SEC);
+        w.freeze_redis(second, 60 * SEC);
+        w.assert_always(35 * SEC, "clients are held", |w| served_master(w).is_none());
+        wait_for_served_master(w, 5 * SEC);
+    });
+}
+
+#[test]
 fn the_last_node_waits_for_no_other_copy() {
     run_on_hive(3, default_config, |w| {
         w.write_some(A, 30);
