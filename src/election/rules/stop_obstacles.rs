@@ -87,9 +87,13 @@ pub(crate) struct NodeFacts {
 
 impl NodeFacts {
     /// Whether this node counts for the quorum after `leaving` has gone. Of several stopping
-    /// members those with the lowest addresses stay, so that the others can be replaced meanwhile.
-    fn stays_after(&self, leaving: NodeId) -> bool {
-        self.id != leaving && self.counts_for_quorum && (!self.stopping || self.id < leaving)
+    /// members those with the lowest addresses stay, so that the others can be replaced meanwhile. With
+    /// `--sync-replicas` a member without a copy leaves first, because the others wait for its successor.
+    fn stays_after(&self, leaving: &NodeFacts, sync: &SyncReplicas) -> bool {
+        let order = |it: &NodeFacts| (sync.is_enabled() && !it.witness && !it.copy_counts, it.id);
+        self.id != leaving.id
+            && self.counts_for_quorum
+            && (!self.stopping || order(self) < order(leaving))
     }
 
     /// This node as a member with another `--members` counts it.
@@ -269,7 +273,7 @@ fn shortages(
     nodes: &[NodeFacts],
 ) -> Vec<StopObstacle> {
     let mut obstacles = Vec::new();
-    let staying = || nodes.iter().filter(|other| other.stays_after(node.id));
+    let staying = || nodes.iter().filter(|other| other.stays_after(node, sync));
     let (left, quorum) = (staying().count(), list.quorum as usize);
     if facts.needs_quorum() && node.counts_for_quorum && left < quorum {
         obstacles.push(StopObstacle::Quorum { left, quorum, is_permanent: quorum >= all });
@@ -385,7 +389,8 @@ pub(crate) fn quorum_needed_reason(
         return None;
     }
     let (me, nodes) = (facts.settings.me, node_facts(facts, sync, pause, Time(0)));
-    let staying = || nodes.iter().filter(|it| it.stays_after(me));
+    let own = nodes.iter().find(|it| it.id == me)?;
+    let staying = || nodes.iter().filter(|it| it.stays_after(own, sync));
     if staying().all(|it| it.stopping || it.witness) {
         // The whole hive is being stopped.
         return None;

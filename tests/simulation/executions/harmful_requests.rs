@@ -203,3 +203,18 @@ fn a_busy_master_keeps_running_while_it_may_have_the_only_copy_of_a_write() {
         });
     }
 }
+
+/// A rollout raises the memory, and a person deletes the pod whose Redis is down.
+#[test]
+fn of_two_stopping_members_the_one_without_a_redis_leaves_first() {
+    run_scenario(3, one_sync_replica, |w| {
+        start(w);
+        w.crash_redis(B);
+        w.run_for(SEC);
+        w.stop_sidecar(C);
+        w.run_up_to(SEC);
+        w.stop_sidecar(B);
+        w.expect(20 * SEC, "B has exited", |w| w.hosts[B].sidecar.is_none());
+        w.write_some(A, 5);
+    });
+}
