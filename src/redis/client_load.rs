@@ -2,13 +2,14 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hive_status::problem::{Code, Problem};
 
 use crate::client::{RedisConnection, RedisReply};
-use crate::info::{MemoryInfo, RedisInfo, SyncCounters};
+use crate::info::{MemoryInfo, RedisInfo};
 
 const MIB: u64 = 1 << 20;
 /// Buffers of this size are normal, whatever `maxmemory` is.
@@ -22,8 +23,11 @@ const MAX_NAMED_CLIENTS: usize = 3;
 /// Tracks the memory that the buffers of clients take in one Redis, also across its restarts.
 #[derive(Default)]
 pub struct ClientMemory {
-    /// The counters in the latest `INFO` that had them, with the number of replicas.
-    counters: Option<(ClosedClients, (Option<SyncCounters>, u32))>,
+    /// The counters in the latest `INFO` that had them.
+    closed: Option<ClosedClients>,
+    replicas: u32,
+    /// Since that `INFO`, a replica has had a large buffer or has left.
+    may_have_closed_replica: bool,
     burst: Option<Burst>,
 }
 
@@ -57,10 +61,15 @@ impl ClientMemory {
 
     /// The clients that Redis has closed since the last `INFO` with these counters.
     fn count_closed_clients(&mut self, info: &RedisInfo) -> Option<u64> {
-        let (closed, links) = (info.closed_clients?, (info.syncs, info.replication.replicas));
-        let (before, links_before) = self.counters.replace((closed, links))?;
+        let replicas = info.replication.replicas;
+        let is_behind = info.memory.not_counted_for_evict >= NORMAL_BUFFER_BYTES;
+        self.may_have_closed_replica |=
+            replace(&mut self.replicas, replicas) > replicas || is_behind;
+        let closed = info.closed_clients?;
+        let is_replica = replace(&mut self.may_have_closed_replica, is_behind);
+        let before = self.closed.replace(closed)?;
         let over_limit = closed.over_output_limit.saturating_sub(before.over_output_limit);
-        let of_clients = if links == links_before { over_limit } else { 0 };
+        let of_clients = if is_replica { 0 } else { over_limit };
         Some(closed.evicted.saturating_sub(before.evicted).saturating_add(of_clients))
     }
 
@@ -129,15 +138,15 @@ mod tests {
 
     #[test]
     fn large_buffers_and_closed_clients_are_reported_for_a_while() {
-        let mut without_replica = info(1, 5, 6);
-        without_replica.replication.replicas += 1;
+        let mut slow_replica = info(1, 5, 6);
+        slow_replica.memory.not_counted_for_evict = 200 * MIB;
         for (next, is_reported) in [
             (info(100, 5, 5), false),
             (info(120, 5, 5), true),
             (info(1, 6, 5), true),
             (info(1, 5, 6), true),
             (info(1, 0, 0), false),
-            (without_replica, false),
+            (slow_replica, false),
         ] {
             let (mut memory, now) = (ClientMemory::default(), Instant::now());
             memory.observe(&info(1, 5, 5), now);

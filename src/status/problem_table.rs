@@ -500,7 +500,7 @@ with_cluster_problems! {
             "$ {redis log}",
             "$ {load}",
             "If Redis is idle, check that it uses TLS if the sidecar does."]
-        because MastersHang;
+        because MastersHang DiskSlow;
     RedisCloses "redis-closes" Risk
         says "{} closes every connection without an answer"
         means "The sidecar cannot use its Redis. Usually Redis expects TLS and the sidecar does not use it. A Redis with TLS also behaves like this when it has reached `maxclients`. Its data is untouched."
@@ -669,7 +669,7 @@ with_cluster_problems! {
     DiskSlow "disk-slow" Risk
         says "the disk of {} takes more than a second to store the AOF"
         means "With `appendfsync everysec`, a power cut can now lose more than the usual two seconds of writes. With `appendfsync always`, nothing is lost, but every write is this slow."
-        advice ["If {pod} has the master, and the other disks are not slow, move the master to another pod. That loses no data:",
+        advice ["If {pod} has the master, and the other disks are not slow, move the master to another pod. That loses no data. If the command is refused because the master does not answer, repeat it:",
             "$ {redis-hive} switchover",
             "Keep backups and other heavy load off this disk, or move to faster storage."]
         see "runbook.md#redishivediskslow";
