@@ -131,6 +131,10 @@ pub(crate) const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// An acting leader moves the master when the sidecar there has been dead for this long.
 pub(crate) const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A replica leaves a busy master that has sent nothing for this long, before the default `repl-timeout`
+/// of 60 s ends the link (rule 2.10).
+pub(crate) const BUSY_LINK_TIMEOUT: Duration = Duration::from_secs(50);
+
 /// Two failures of masters within this time may have one cause (rule 4.12). It is longer than the five
 /// minutes for which Kubernetes can delay the restart of a Redis.
 pub(crate) const MASTER_FAILURE_RETENTION: Duration = Duration::from_secs(600);

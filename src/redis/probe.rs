@@ -32,7 +32,7 @@ const MAX_CONCURRENT_PROBES: usize = 64;
 const MAX_PROBED_ADDRESSES: usize = 1024;
 
 /// With this setting of Valkey, a replica also needs `SYNC`, which it sends on a second connection.
-const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
+pub(crate) const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
 
 #[derive(Clone)]
 pub(crate) struct RedisProber {

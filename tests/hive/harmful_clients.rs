@@ -87,15 +87,23 @@ fn a_script_that_outlasts_the_links_of_the_replicas_is_no_failed_sync() {
     let master = hive.wait_until_stable().master;
     let keys = write_keys(&hive, 1, "old", 20, 2);
     let _client = start_script(&hive, master, "while true do end");
-    let replica = all_but(master)[0];
+    let [replica, unattended] = all_but(master);
     query_redis::<()>(&hive, replica, "CLIENT KILL TYPE master");
-    let log = hive.node(replica).expect("it runs").redis_log();
-    wait::until("the replica has tried many times", || {
-        assert!(!has_problem(&read_status(&hive, replica), Code::ResyncFails));
-        assert!(!has_problem(&read_status(&hive, master), Code::SyncQueued));
-        std::fs::read_to_string(&log).expect("its log").matches("BUSY").count() > 20
+    wait::until("the replica has stopped asking", || {
+        hive.info_field(replica, "master_port").as_deref() == Some("1")
+    });
+    assert!(!has_problem(&read_status(&hive, replica), Code::ResyncFails));
+    assert!(!has_problem(&read_status(&hive, master), Code::SyncQueued));
+
+    // Without its sidecar the other replica keeps asking, and must not get a copy by `SYNC`.
+    hive.kill(unattended, NodePart::Sidecar);
+    query_redis::<()>(&hive, unattended, "CLIENT KILL TYPE master");
+    let log = hive.node(unattended).expect("it runs").redis_log();
+    wait::until("it has asked", || {
+        std::fs::read_to_string(&log).expect("its log").contains("BUSY")
     });
     query_redis::<()>(&hive, master, "SCRIPT KILL");
+    hive.restart(unattended, NodePart::Sidecar);
     wait_until_healthy(&hive, &[1, 2, 3]);
     assert_all_have_keys(&mut hive, 1, &keys);
 }

@@ -70,6 +70,7 @@ pub(crate) struct LocalRedis {
     load_progress_at: Time,
     /// When the previous `INFO` arrived, if it showed the same offset and master as the latest one.
     offset_unchanged_since: Option<Time>,
+    offset_changed_at: Time,
     is_hive_master: bool,
     deposed: bool,
 }
@@ -376,6 +377,9 @@ impl LocalRedis {
     /// Records an `INFO` reply, and updates everything that follows from the difference to the
     /// previous one.
     pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+        if self.info().is_none_or(|before| before.offset != info.offset) {
+            self.offset_changed_at = now;
+        }
         if self.run_id().is_some_and(|known| known != info.run_id) {
             *self = LocalRedis::default();
         }
@@ -627,6 +631,10 @@ impl LocalRedis {
     /// its master had sent.
     pub(crate) fn drained_since(&self, at: Time) -> bool {
         self.offset_unchanged_since.is_some_and(|before| before > at)
+    }
+
+    pub(crate) fn offset_changed_at(&self) -> Time {
+        self.offset_changed_at
     }
 
     pub(crate) fn run_id(&self) -> Option<RunId> {

@@ -50,6 +50,10 @@ impl WatchedMasterState {
         self.answers() && self.info.map(|(_, at)| at) == self.heard_at
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.answers() && !self.is_responsive()
+    }
+
     /// When the master last answered, even if only with `-BUSY`.
     pub(crate) fn heard_at(&self) -> Option<Time> {
         self.heard_at
@@ -170,7 +174,7 @@ impl Facts {
     /// Whether the announced Redis process answers at the master's address. A foreign Redis may
     /// have taken the address since the leader announced it (rule 2.10).
     pub(crate) fn is_master_verified(&self, master: &Master) -> bool {
-        self.watch.of_run(master.run_id).is_some_and(|it| it.info.is_some() && it.answers())
+        self.watch.of_run(master.run_id).is_some_and(|it| it.info.is_some() && it.is_responsive())
     }
 
     // --- Probes ---

@@ -14,6 +14,7 @@ use crate::journal_events::EventKind;
 use crate::roles::candidate::Candidacy;
 use crate::roles::role::Role;
 use crate::rules::{PauseState, ranking, surviving_master};
+use crate::timers::BUSY_LINK_TIMEOUT;
 use crate::{
     Action, CopyState, DataCopy, Election, Master, RedisOrder, RedisRole, RedisState,
     ReplicationFault, ReplicationInfo, copy_state, lost_bytes,
@@ -80,7 +81,7 @@ fn decide(state: ReplicaState) -> (Decision, &'static str) {
     let detach = if state.needs_rescue { Rescue } else { Detach };
     match state {
         ReplicaState { deposed: true, .. } => (detach, "another copy has won"),
-        ReplicaState { upstream_lost: true, .. } => (Detach, "its master is gone or silent"),
+        ReplicaState { upstream_lost: true, .. } => (Detach, "its master is gone, silent or busy"),
         ReplicaState { link: Link::MasterAddress, .. } => {
             (Detach, "another Redis may run at the address of its master")
         }
@@ -375,6 +376,9 @@ fn should_detach_with_leader(facts: &Facts, pause: &PauseState, info: &Replicati
         return false;
     };
     let is_lost = if info.upstream == Some(watched.master.addr) {
+        if watched.is_busy() && !pause.is_on() {
+            return would_ask_busy_master(facts, info);
+        }
         // A first full sync is not interrupted: the master may be silent because it forks for
         // that sync.
         copy_state(info) == CopyState::Complete
@@ -392,6 +396,15 @@ fn should_detach_with_leader(facts: &Facts, pause: &PauseState, info: &Replicati
     };
     let mut heard = facts.heartbeats();
     is_lost && info.is_attached() && heard.all(|(_, _, heartbeat)| heartbeat.redis != info.upstream)
+}
+
+/// Whether this replica asks its master for a sync, or is about to. If `PSYNC` gets `-BUSY`, Redis falls back
+/// to `SYNC`, which brings the data without an offset, and Redis 6.2 forgets its offset at once.
+fn would_ask_busy_master(facts: &Facts, info: &ReplicationInfo) -> bool {
+    match info.link_up {
+        true => facts.elapsed(facts.local.offset_changed_at()) >= BUSY_LINK_TIMEOUT,
+        false => !info.loading && info.loaded_bytes == 0,
+    }
 }
 
 /// Whether the master of the local Redis does not answer, or a Redis that never belonged to

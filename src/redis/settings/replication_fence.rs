@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::try_get_setting;
 use crate::client::{Connector, RedisConnection, RedisReply};
 use crate::info::info_field;
+use crate::probe::DUAL_CHANNEL_SETTING;
 use crate::task_context::{TaskContext, WaitInterrupted};
 use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, REPLY_TIMEOUT, SETTINGS_CHECK_INTERVAL, SETTINGS_READ_INTERVAL,
@@ -24,7 +25,7 @@ use crate::timing::{
 /// What the user of the hive needs for the fence.
 pub const FENCE_RIGHTS: &str = "+acl|users +acl|list +acl|setuser +acl|deluser";
 const STREAM_USER_PREFIX: &str = "redis-hive-stream-";
-const STREAM_USER_RIGHTS: [&str; 4] = ["+psync", "+sync", "+replconf", "+ping"];
+const STREAM_USER_RIGHTS: [&str; 3] = ["+psync", "+replconf", "+ping"];
 /// A replica only logs in if it has some password. A user without a password accepts any.
 const ANY_PASSWORD: &str = "none";
 
@@ -221,7 +222,13 @@ async fn set_stream_user(
     let may_delete = is_allowed(&connection.query(&delete).await)?;
     let Some((name, passwords)) = missing.filter(|_| may_delete) else { return Some(may_delete) };
     let create = ["ACL", "SETUSER", name, "reset", "resetchannels", "on"];
-    is_allowed(&connection.query(&[&create[..], passwords, &STREAM_USER_RIGHTS].concat()).await)
+    let mut create = [&create[..], passwords, &STREAM_USER_RIGHTS].concat();
+    // Otherwise a replica only sends `SYNC` after a refused `PSYNC`, and would get a copy without an offset.
+    let dual_channel = connection.query(&["CONFIG", "GET", DUAL_CHANNEL_SETTING]).await;
+    create.extend(
+        matches!(dual_channel, RedisReply::List(pair) if !pair.is_empty()).then_some("+sync"),
+    );
+    is_allowed(&connection.query(&create).await)
 }
 
 /// The hashes of a user's passwords, or `nopass`, from the lines of `ACL LIST`. `None` if that user is missing

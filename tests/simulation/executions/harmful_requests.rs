@@ -218,3 +218,16 @@ fn of_two_stopping_members_the_one_without_a_redis_leaves_first() {
         w.write_some(A, 5);
     });
 }
+
+#[test]
+fn replicas_wait_detached_for_the_end_of_a_long_script() {
+    run_scenario(3, one_sync_replica, |w| {
+        start(w);
+        w.write_some(A, 5);
+        w.run_slow_script(A, 75 * SEC);
+        w.assert_always(45 * SEC, "the links stay", |w| !w.is_detached(B));
+        w.expect(10 * SEC, "both are detached", |w| w.is_detached(B) && w.is_detached(C));
+        w.assert_always(20 * SEC, "they stay so", |w| w.is_detached(B) && w.is_detached(C));
+        assert!(w.await_write(A, 8 * SEC) && w.leads(A));
+    });
+}

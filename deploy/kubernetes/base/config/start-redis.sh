@@ -455,8 +455,10 @@ hive_users() {
 cluster_users() {
     [ -n "$password_file" ] || first=none accepted=' nopass'
     replication_user=$cluster-shard-$shard
+    # Valkey needs SYNC for dual-channel replication. Redis sends it to a busy master, and gets a copy without an offset.
+    case $version in *Valkey*) sync=' +sync' ;; *) sync= ;; esac
     printf '%s\n' "masteruser $replication_user" "masterauth \"$first\"" \
-        "user $replication_user on$accepted +psync +sync +replconf +ping"
+        "user $replication_user on$accepted +psync$sync +replconf +ping"
     [ -z "$username" ] || printf 'user "%s" on%s %s\n' "$(quoted "$username")" "$accepted" "$cluster_rights"
     [ -z "$password_file" ] || [ -z "$exporter_file" ] ||
         printf 'user redis-hive-exporter on >%s %s\n' "$exporter_password" "$exporter_rights +cluster|info +cluster|slots +cluster|nodes"
