@@ -125,7 +125,7 @@ def leak_connections(endpoint: Endpoint, source: str) -> None:
     while True:
         with suppress(OSError):
             connection = socket.create_connection((master, 6379), 5, (source, 0))
-            connection.sendall(b"".join(redis.Connection().pack_command("AUTH", endpoint.password)))
+            connection.sendall(f"AUTH {endpoint.password}\r\n".encode())
             if connection.recv(100).startswith(b"+"):
                 leaked.append(connection)
                 continue

@@ -70,7 +70,8 @@ def wait_for_refused_writes(trial: Trial) -> None:
     wait_until("writes are refused", lambda: any("OutOfMemory" in error for error in list(trial.writer.errors)))
 
 
-@incident("durable durable-shared available available-shared cluster", "client-memory", mebibytes=375)
+@incident("durable durable-shared available available-shared cluster", "client-memory", mebibytes=375,
+          runs_alone=True)  # fmt: skip
 def large_reads(trial: Trial) -> None:
     """60 clients read a hash of 20 MB"""
     for first in range(0, 20_000, 1000):
@@ -137,7 +138,7 @@ def leaked_connections(trial: Trial) -> None:
     """an application opens connections until `maxclients` is reached"""
     culprit = network().add_client_address()
     with trial.load(leak_connections, culprit):
-        wait_until("new clients are refused", lambda: not Client(trial.endpoint(), 5).can_connect(), interval=1)
+        wait_until("new clients are refused", lambda: not Client(trial.endpoint(), 5).can_connect(), PATIENCE, 1)
         trial.expect("redis-full")
         wait_until("status names the application", lambda: culprit in str(trial.reported.get("redis-full")), 10)
     trial.wait_for_writes()
@@ -227,13 +228,14 @@ def too_little_memory(trial: Trial) -> None:
 
     def runs_report() -> bool:
         trial.wait_for_replicas()
+        trial.release.wait_until_healthy()
         with suppress(RedisError):
-            return Client(Endpoint("direct", [replica.ip])).call_once(*report) is None
+            return Client(Endpoint("direct", [replica.ip])).call(*report, retries=0) is None
         return False
 
     for _ in range(2):
         trial.check(not runs_report(), "the report kills its Redis")
-    trial.advice("redis-restarts", "lastState.terminated.reason")
+    trial.advice("redis-restarts", "terminated.reason")
     trial.check(replica.name in trial.advice("redis-restarts", "delete pod"), "the advice names the killed pod")
     # The kubelet now waits for 10 s, so the upgrade begins while the pod is down.
     trial.follow("redis-restarts", " upgrade ")
@@ -294,14 +296,14 @@ def forgotten_monitor(trial: Trial) -> None:
     trial.wait_for_writes()
 
 
-@incident("durable durable-shared cluster", "client-memory", mebibytes=400)
+@incident("durable durable-shared cluster", "client-memory", mebibytes=400, runs_alone=True)
 def large_writes(trial: Trial) -> None:
     """60 clients write a value of 20 MB"""
     if trial.endure(request, ("SET", KEY, MEGABYTE * 20), clients=60)["ok"] < 60:
         trial.expect("client-memory")
 
 
-@incident("durable cluster")
+@incident("durable cluster", runs_alone=True)
 def large_deletion(trial: Trial) -> None:
     """`DEL` frees a set of three million members"""
     for first in range(0, 3_000_000, 50_000):

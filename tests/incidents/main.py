@@ -10,7 +10,7 @@ from incidents.trial import Trial
 from testbed import ROOT
 
 # Most trials mainly wait, for a timeout or for the kubelet. Each needs up to 4 GB of memory.
-SIDE_BY_SIDE = 2
+SIDE_BY_SIDE = 3
 
 
 def run_here(name: str) -> bool:
@@ -42,8 +42,10 @@ def main(arguments: list[str]) -> bool:
         if not any(argument in (name, *name.split("/")) for name in names):
             sys.exit(f"tests/incidents/run: there is no incident or system {argument}: see --list")
     selected = [name for name in names if not arguments or {name, *name.split("/")} & set(arguments)]
+    alone = [name for name in selected if INCIDENTS[name.partition("/")[0]].runs_alone]
     with ThreadPoolExecutor(SIDE_BY_SIDE) as executor:
-        results = list(executor.map(run_isolated, selected))
+        results = list(executor.map(run_isolated, (name for name in selected if name not in alone)))
+    results += map(run_isolated, alone)
     print(f"test result: {'ok' if all(results) else 'FAILED'}. {sum(results)} passed; {results.count(False)} failed")
     return all(results)
 

@@ -51,6 +51,8 @@ class Incident:
     max_failovers: float = 0
     # The systems that promise nothing about their data in this incident.
     may_erase: tuple[str, ...] = ()
+    # Redis computes for seconds, and would count as dead if it had to share the CPU with another trial.
+    runs_alone: bool = False
 
 
 @dataclass
@@ -167,7 +169,7 @@ class Trial:
     def watch_status(self, pod: Pod) -> None:
         before: dict[str, dict] = {}
         healthy_since = time.monotonic()
-        while not self.has_ended.wait(0.25):
+        while not self.has_ended.wait(0.5):
             status = pod.status() if pod.ip else {}
             problems = problems_in(status)
             if problems.keys() != before.keys():
@@ -210,7 +212,8 @@ class Trial:
                 outcome.total_outage += wait
 
         self.writer = Writer(f"{TAG}writer", write)
-        watchers = [Thread(target=self.watch_status, args=[pod]) for pod in self.release.pods]
+        # In a cluster, these are the pods of the affected shard and one bystander.
+        watchers = [Thread(target=self.watch_status, args=[pod]) for pod in self.release.pods[:3]]
         watchers.append(Thread(target=self.watch_memory))
         with self.writer:
             for watcher in watchers:

@@ -166,13 +166,9 @@ class Release(Pods):
         super().replace(pod)
 
     def stop(self, pod: Pod) -> None:
-        start = time.monotonic()
+        deadline = time.monotonic() + self.specs[pod].grace_period
         for container in CONTAINERS:
-            (process := process_of(pod, container)).terminate()
-            # A second deletion can shorten the grace period.
-            while process.poll() is None and time.monotonic() - start < self.specs[pod].grace_period:
-                time.sleep(0.05)
-            end(process, 0)
+            end(process_of(pod, container), deadline - time.monotonic())
         pod.has_failed = True
 
     def replace_in_turn(self, stateful_set: str) -> None:
@@ -209,9 +205,8 @@ class Release(Pods):
                     raise RuntimeError(f"`{command}` has failed: {output}")
                 return output
             case ["kubectl", "delete", "pod", pod, *flags]:
-                for flag in flags:
-                    if flag.startswith("--grace-period="):
-                        self.specs[pods[pod]].grace_period = int(flag.partition("=")[2])
+                if "--now" in flags:
+                    self.specs[pods[pod]].grace_period = 1
                 Thread(target=self.replace, args=[pods[pod]], daemon=True).start()
                 return ""
             case ["helm", "upgrade", *words]:
