@@ -181,7 +181,16 @@ def slow_disk(trial: Trial) -> None:
     master = trial.release.master()
     delay = ["strace", "-f", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600ms"]
     strace = trial.release.spawn("disk", [*delay, f"-p{master.redis.pid},{master.sidecar.pid}"], dict(os.environ))
-    trial.follow("disk-slow", "switchover")
+    command = trial.advice("disk-slow", "switchover")
+
+    def switches_over() -> bool:
+        with suppress(RuntimeError):
+            trial.release.operate(command)
+            return True
+        return False
+
+    # The advice says to repeat a switchover that the slow master makes fail.
+    wait_until("the advised switchover succeeds", switches_over, interval=2)
     wait_until("another pod has the master", lambda: trial.release.master() is not master)
     trial.wait_for_writes()
     # Behind the slow disk, this many writes would take five minutes.
@@ -238,7 +247,7 @@ def too_little_memory(trial: Trial) -> None:
     trial.advice("redis-restarts", "terminated.reason")
     trial.check(replica.name in trial.advice("redis-restarts", "delete pod"), "the advice names the killed pod")
     # The kubelet now waits for 10 s, so the upgrade begins while the pod is down.
-    trial.follow("redis-restarts", " upgrade ")
+    trial.release.operate(trial.advice("redis-restarts", " upgrade ").replace("=SIZE", "=2Gi"))
     trial.follow("redis-restarts", "delete pod")
     trial.release.wait_until_updated(*trial.release.pods)
     trial.check(runs_report(), "the report works with more memory")
