@@ -53,6 +53,7 @@ mod session;
 mod settings;
 mod socket;
 mod splice;
+mod stalls;
 mod sync_replicas;
 mod upstream;
 mod worker;
@@ -135,6 +136,7 @@ fn start_with_fallback(
         users: fallback.as_ref().map_or_else(new_users, |it| it.users.clone()),
         settings,
         total_clients: fallback.as_ref().map(|it| it.total_clients.clone()).unwrap_or_default(),
+        stalled_bytes: fallback.as_ref().map(|it| it.stalled_bytes.clone()).unwrap_or_default(),
         has_legacy_node: fallback.as_ref().map(|it| it.has_legacy_node.clone()).unwrap_or_default(),
         fallback,
         workers,

@@ -27,6 +27,9 @@ const USER_TIMEOUT: Duration = Duration::from_secs(90);
 #[cfg(target_os = "linux")]
 const _: () =
     assert!(KEEPALIVE_IDLE.as_secs() + 2 * KEEPALIVE_INTERVAL.as_secs() <= USER_TIMEOUT.as_secs());
+/// A socket takes no more data while this much waits to be sent; by default it would take 4 MiB.
+/// Data that is under way does not count, so this does not slow down a distant peer.
+pub(crate) const MAX_UNSENT_BYTES: u32 = 64 * 1024;
 /// Length of the accept queue; `somaxconn` limits it.
 const BACKLOG: i32 = 4096;
 
@@ -84,6 +87,9 @@ pub(crate) fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
+    // Some sandboxes lack this option, and the proxy works without it.
+    #[cfg(target_os = "linux")]
+    let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
     Ok(())
 }
 

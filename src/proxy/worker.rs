@@ -80,6 +80,8 @@ pub(crate) struct ProxyShared {
     pub(crate) total_clients: Arc<AtomicUsize>,
     /// Clients by user, also for both endpoints together.
     pub(crate) users: Arc<UserLimiter>,
+    /// What the kernel may hold for the stalled sessions of both endpoints (`stalls.rs`).
+    pub(crate) stalled_bytes: Arc<AtomicUsize>,
     /// Only for the read endpoint: the proxy of the write endpoint, which takes the clients while
     /// there is no local copy to read from.
     pub(crate) fallback: Option<Arc<ProxyShared>>,

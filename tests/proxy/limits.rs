@@ -1,8 +1,10 @@
 //! Limits on clients: `--max-clients`, `--max-clients-per-user`, and the limit on open files.
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::Path;
 
+use hive_proxy::protocol::CloseReason;
 use hive_test_support::servers::find_redis;
 use hive_test_support::wait;
 
@@ -237,4 +239,48 @@ fn pooled_clients_that_do_not_read_share_the_budget_too() {
         server.info_field("total_net_output_bytes").parse::<u64>().unwrap() > 75_000_000
     });
     assert!(proxy.resident_mib() < 56, "replies take {} MiB", proxy.resident_mib());
+}
+
+/// What the kernel holds for a proxy, in MiB: data from the master that the proxy has not read, and
+/// data that its clients have not taken.
+fn queued_mib(proxy: SocketAddr, master: SocketAddr) -> u64 {
+    let [proxy, master] = [proxy, master].map(|addr| {
+        let SocketAddr::V4(addr) = addr else { panic!("{addr} is no IPv4 address") };
+        format!("{:08X}:{:04X}", u32::from_ne_bytes(addr.ip().octets()), addr.port())
+    });
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let own = rows.filter(|row| row[1] == proxy || row[2] == master);
+    let queues = own.flat_map(|row| row[4].split(':'));
+    queues.map(|bytes| u64::from_str_radix(bytes, 16).unwrap()).sum::<u64>() >> 20
+}
+
+/// Without a limit, the kernel would hold the whole reply of each client, 1 GiB in all.
+#[test]
+fn the_socket_buffers_of_clients_that_do_not_read_are_limited() {
+    let Some(binary) = find_redis() else { return };
+    hive_test_support::process::raise_open_files();
+    let server = hive_test_support::redis_server::RedisServer::master(&binary);
+    let value = "x".repeat(1 << 20);
+    server.query(&["SET", "a", &value]);
+    let proxy = TestProxy::forwarding_with(server.socket_addr(), disable_sharing);
+    let ask = |_| {
+        let mut client = RespClient::new(dial_with_small_buffers(proxy.addr()));
+        client.send(&["GET", "a"]);
+        // Waits for the beginning of the reply, or for the end of the connection.
+        let _ = client.stream.peek(&mut [0]);
+        client
+    };
+    let mut stalled: Vec<RespClient> = (0..1000).map(ask).collect();
+    wait::until("the sessions above the budget are closed", || {
+        proxy.cut_count(CloseReason::Outstanding) >= 600
+    });
+    let queued = queued_mib(proxy.addr(), server.socket_addr());
+    assert!((1..128).contains(&queued), "{queued} MiB");
+
+    // Slow clients within the budget are served, and those that leave give their share back.
+    stalled.truncate(1);
+    wait::until("the others have left", || proxy.list_clients(10).clients.len() == 1);
+    stalled.extend((0..10).map(ask));
+    stalled.iter_mut().for_each(|client| assert!(client.reply() == value));
 }

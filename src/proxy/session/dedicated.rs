@@ -29,6 +29,7 @@ use super::{
 use crate::clients::DedicatedReason;
 use crate::protocol::{CloseReason, MasterChangeKind, OWN_REPLY, Rewrite, SessionState};
 use crate::splice::SplicePipe;
+use crate::stalls::{STALL_TIMEOUT, Stall};
 use crate::sync_replicas::{MarkerReplyFilter, MarkerWait};
 use crate::upstream::{PoolHandle, Upstream};
 use crate::worker::TaskFlag;
@@ -674,6 +675,30 @@ struct FlowBuffer {
     /// Set if the bytes that are not released yet are replies that wait for replicas
     /// (`--sync-replicas`).
     marker_wait: Option<MarkerWait>,
+    /// Set while the other socket has no room for this data.
+    stall: Option<Stall>,
+}
+
+impl FlowBuffer {
+    /// Waits for room in the other socket. Ends the session if stalled sessions take too much memory.
+    fn poll_writable(&mut self, cx: &mut Context<'_>, io: &DirectionIo<'_>) -> FlowPoll<()> {
+        if let Poll::Ready(readiness) = io.to.poll_write_ready(cx) {
+            self.stall = None;
+            return Poll::Ready(readiness.map_err(|_| io.filter.direction.end_on_write_error()));
+        }
+        let (worker, now) = (io.filter.slot.worker(), io.filter.worker.now());
+        let stall = self.stall.get_or_insert_with(|| {
+            let stall = Stall::begin(&worker.shared.stalled_bytes, io.from, now);
+            if stall.may_time_out() {
+                worker.wake_after(io.filter.slot.task_id.get(), STALL_TIMEOUT);
+            }
+            stall
+        });
+        if stall.must_close(now) {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
+        }
+        Poll::Pending
+    }
 }
 
 /// The result of a step of a [`Flow`]. An error ends its direction.
@@ -945,12 +970,12 @@ impl Flow {
 
     #[inline(never)]
     fn poll_write(&mut self, cx: &mut Context<'_>, io: &mut DirectionIo<'_>) -> FlowPoll<usize> {
-        ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
-        if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
+        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
+        ready!(buffered.poll_writable(cx, io))?;
+        if buffered.pipe.is_some() {
             return self.write_pipe(io);
         }
         ready!(io.filter.poll_permit(io.state, true))?;
-        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
         let rest = buffered.bytes.get(buffered.sent..buffered.released).unwrap_or_default();
         let sent =
             socket::send(io.to, rest).map_err(|_| io.filter.direction.end_on_write_error())?;
