@@ -76,6 +76,17 @@ fn neither_many_replies_nor_a_huge_one_exceed_the_memory_limit() {
 }
 
 #[test]
+fn valkey_disconnects_a_subscriber_that_does_not_read_its_large_messages() {
+    let Some(container) = start_master("valkey", 64) else { return };
+    let [mut subscriber, mut publisher] =
+        [(); 2].map(|()| container.connect(&[PASSWORD]).expect("a login"));
+    send(&mut subscriber, &["SUBSCRIBE", "news"]).expect("a subscription");
+    let publish = ["PUBLISH", "news", &"x".repeat(100_000)];
+    let has_no_receiver = |_| send(&mut publisher, &publish) == Ok(redis::Value::Int(0));
+    assert!((0..600).any(has_no_receiver));
+}
+
+#[test]
 fn a_value_of_100_mib_fits_the_default_limit() {
     let value = vec![b'x'; 100 << 20];
     // Redis 6.2 would refuse to start with `maxmemory-clients`.

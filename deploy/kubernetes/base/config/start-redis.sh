@@ -340,6 +340,13 @@ client_settings() {
     echo "maxmemory-clients $share"
     own_limit=$(each_conf lines_in | tr '[:upper:]' '[:lower:]' | sed -n '/^[[:blank:]]*client-output-buffer-limit.*normal/p')
     [ -n "$own_limit" ] || echo "client-output-buffer-limit normal $share 0 0"
+    # Valkey 9 refers to large strings instead of copying them into a reply, and no limit counts those of a subscriber that
+    # has stopped reading. These settings are hidden, so only the answer to a wrong value shows that a server has them.
+    for name in min-string-size-avoid-copy-reply min-string-size-avoid-copy-reply-threaded min-io-threads-avoid-copy-reply; do
+        case $("$program" --port 0 "--$name" unknown </dev/null 2>&1) in
+        *integer*) find_setting "$name" || echo "$name 0" ;;
+        esac
+    done
 }
 
 has_client_eviction() {
