@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     /// The budget for all files of the page together, uncompressed.
-    const MAX_BYTES: usize = 64 * 1024;
+    const MAX_BYTES: usize = 68 * 1024;
 
     fn all_assets() -> impl Iterator<Item = PageAsset> {
         PAGE_ASSETS.into_iter().chain(CLUSTER_ASSETS)

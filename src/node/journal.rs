@@ -746,7 +746,7 @@ mod tests {
     #[test]
     fn the_winner_is_recorded_with_the_copy_that_it_has_promoted() {
         let (mut view, new) = (election_status(1, 1), new_leader(1, Some(2)));
-        let copy = view.copy.as_mut().expect("a copy");
+        let copy = view.copy.insert(hive_election::examples::copy(1, None));
         let outdated =
             CopySummary { offset: 0, keys: 0, ..CopySummary::new(node_id(1), Some(*copy), 100) };
         (copy.info.run_id, copy.info.second_offset, copy.info.keys) =

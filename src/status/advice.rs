@@ -35,7 +35,7 @@ const PLATFORM_TEXTS: [(&str, [&str; 3]); 12] = [
     ("describe", ["{kubectl} describe pod {pod}", "docker compose ps --all", "{ssh}systemctl status redis-hive redis-server"]),
     ("list", ["{kubectl} get pods -o wide", "docker compose ps --all", "systemctl status redis-hive redis-server  # on each host"]),
     ("last exits", [
-        "{kubectl} get pods -o 'custom-columns=NAME:.metadata.name,RESTARTS:..restartCount,LAST_EXIT:..lastState.terminated.reason'",
+        "{kubectl} get pods -o 'custom-columns=NAME:.metadata.name,RESTARTS:..restartCount,LAST_EXIT:..terminated.reason'",
         "docker events --since 1h --until 0s --filter event=oom --filter event=die",
         "sudo journalctl --since -1h -u redis-server  # on each host",
     ]),
@@ -323,7 +323,13 @@ mod tests {
 
     fn diagnose(platform: Platform, problem: Problem, nodes: &[KnownNode]) -> Diagnosis {
         let (namespace, me) = ("shop".to_owned(), nodes[0].clone());
-        let installation = Installation { platform, namespace, me, ..Installation::default() };
+        let installation = Installation {
+            platform,
+            namespace,
+            me,
+            memory_limit: 1 << 30,
+            ..Installation::default()
+        };
         installation.diagnose(&DiagnosedProblem { problem, cause: None }, nodes)
     }
 

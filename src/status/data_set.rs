@@ -73,7 +73,7 @@ fn describe(origin: DataOrigin) -> &'static str {
 
 impl fmt::Display for DataSetStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(since) = &self.since else { return f.write_str("no sidecar knows when it began") };
+        let Some(since) = &self.since else { return f.write_str("of unknown age and origin") };
         write!(f, "since {}, began {}", format_minute(since), describe(parse_origin(&self.origin)))
     }
 }

@@ -1074,7 +1074,7 @@ mod tests {
         assert!(sentence.contains("10.0.0.1") && sentence.contains("10.0.0.2"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
-        let newer = reported(&[], NodeProblems(!0xfff));
+        let newer = reported(&[], NodeProblems(!0xffff));
         assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
     }
 

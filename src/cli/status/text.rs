@@ -762,7 +762,7 @@ mod tests {
         insta::assert_snapshot!(texts.join("\n"));
         for width in [20, 40, 80] {
             let page = brief(&status_with_names(), width);
-            assert_eq!(page.lines().count(), 8, "{page}");
+            assert_eq!(page.lines().count(), 9, "{page}");
             assert!(page.lines().all(|line| line.chars().count() <= width), "{page}");
         }
     }
@@ -830,9 +830,9 @@ mod tests {
         status.missing = vec![status.peers[0].names.clone()];
         for _ in ["the last heartbeat is still known", "it is forgotten"] {
             let page = render_status(&status, DetailLevel::Nodes, 120, false);
-            let row: Vec<&str> = page.lines().nth(5).expect("a row").split_whitespace().collect();
+            let row: Vec<&str> = page.lines().nth(6).expect("a row").split_whitespace().collect();
             assert_eq!(row[..3], ["redis-hive-7d9f8b6c5d-x0x4q", "worker-0", "missing"], "{page}");
-            assert_eq!(page.lines().count(), 8, "{page}");
+            assert_eq!(page.lines().count(), 9, "{page}");
             status.peers.remove(0);
         }
     }
@@ -1021,7 +1021,7 @@ mod tests {
                 .map(|(style, _)| style)
                 .collect();
         assert_eq!(styles[1], TextStyle::Bold);
-        assert_eq!(styles[5], TextStyle::Good);
+        assert_eq!(styles[6], TextStyle::Good);
     }
 
     /// The lines that each of these changes adds to the page, one after the other.
