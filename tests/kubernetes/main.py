@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 import applications
 import installation
 import object_storage
+import out_of_memory
 import scenario
 import sharding
 import sharding_names
@@ -45,6 +46,8 @@ WITH_MACHINES = {
     "release": scenario.release,
     "object-storage": object_storage.hive,
     "sharding-object-storage": object_storage.cluster,
+    "out-of-memory": out_of_memory.hive,
+    "sharding-out-of-memory": out_of_memory.cluster,
     "sharding": sharding.follow_manual,
     "sharding-dead-machine": sharding.dead_machines,
     "sharding-dead-replica": sharding.dead_replica,

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 import redis
 from redis import Redis
-from redis.cluster import RedisCluster
+from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisError
 
 import testbed
@@ -81,7 +81,8 @@ def wait_until_complete(shards: int) -> None:
 
 
 def connect(**tls: object) -> RedisCluster:
-    return RedisCluster(host=list_pods(PODS)[0]["status"]["podIP"], port=6379, password=PASSWORD, **tls)
+    nodes = [ClusterNode(pod["status"]["podIP"], 6379) for pod in list_pods(PODS) if "podIP" in pod["status"]]
+    return RedisCluster(startup_nodes=nodes, password=PASSWORD, **tls)
 
 
 def step(name: str, change: Callable[[], object], planned: bool = True) -> None:
