@@ -3,6 +3,7 @@
 import json
 import re
 import time
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -258,7 +259,8 @@ class Trial:
             self.fill()
             self.measure()
             self.judge()
-        except (TimeoutError, RuntimeError, RedisError) as error:
+        except Exception as error:
+            self.release.log(traceback.format_exc())
             self.outcome.failures.append(f"{type(error).__name__}: {error}")
         finally:
             self.release.close(keeps_logs=bool(self.outcome.failures))

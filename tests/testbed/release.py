@@ -81,7 +81,7 @@ class Release(Pods):
         self, pod: Pod, container: str, *command: str, timeout: float = TIMEOUT
     ) -> subprocess.CompletedProcess[str]:
         words, environment = self.inside(pod, container, "timeout", str(timeout), *command)
-        return subprocess.run(words, env=environment, cwd=self.folder, input="", capture_output=True, text=True)
+        return subprocess.run(words, env=environment, cwd=self.folder, input="", capture_output=True, errors="replace")
 
     def succeeds(self, *arguments: str, pod: Pod | None = None) -> bool:
         return self.execute(pod or self.master(), "hive", "redis-hive", *arguments).returncode == 0
