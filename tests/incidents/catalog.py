@@ -36,13 +36,10 @@ def script(source: str) -> Command:
     return ("EVAL", source, 1, KEY)
 
 
-def loop_for(seconds: int, body: str = "") -> str:
-    return f"local start = redis.call('TIME')[1] repeat {body} until redis.call('TIME')[1] - start >= {seconds}"
-
-
 def busy_script(seconds: int, writes: bool = True) -> Command:
     """Redis refuses SCRIPT KILL once a script has written."""
-    return script(f"redis.call('{'INCR' if writes else 'GET'}', KEYS[1]) {loop_for(seconds)}")
+    loop = f"local start = redis.call('TIME')[1] repeat until redis.call('TIME')[1] - start >= {seconds}"
+    return script(f"redis.call('{'INCR' if writes else 'GET'}', KEYS[1]) {loop}")
 
 
 def allocating(megabytes: int) -> str:
@@ -212,11 +209,13 @@ def deadly_request(trial: Trial) -> None:
 @incident("durable", DEADLY, kills_redis=True, max_failovers=math.inf)
 def slowly_deadly_request(trial: Trial) -> None:
     """a script hangs for longer than `--redis-timeout`, and then allocates without end"""
-    # Redis only answers BUSY after 100,000 instructions of Lua, and this loop needs far fewer.
-    hang = loop_for(9, "redis.sha1hex(string.rep('x', 1e7))")
+    # Redis only answers BUSY after 100,000 instructions of Lua, and this loop needs far fewer. Until then, TIME
+    # stands still.
+    hang = "local start = os.clock() repeat redis.sha1hex(string.rep('x', 1e7)) until os.clock() - start > 8"
     # A full sync must take longer than the script, as it does with more data.
     limit_links(trial, 15)
     trial.endure(request, script(f"{hang} {allocating(10**6)}"))
+    trial.check(len(trial.release.deaths["redis"]) >= 2, "a retry kills another master")
     limit_links(trial, 1000)
 
 
