@@ -28,7 +28,7 @@ jobs:
   test:
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 40
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
