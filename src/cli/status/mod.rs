@@ -70,7 +70,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
 
 enum AnyStatus {
     Hive(Box<Status>),
-    Cluster(ClusterStatus),
+    Cluster(Box<ClusterStatus>),
 }
 
 impl AnyStatus {

@@ -23,7 +23,7 @@ export function byCause(diagnosis) {
 }
 
 /** Since when the data exists, and how it began. */
-export function dataSetWords({ since = null, origin = 'unknown' } = {}) {
+export function dataSetWords({ since = '', origin = 'unknown' } = {}) {
   const began = { empty: 'empty', adopted: 'with the keys that a Redis had', backup: 'from a backup', import: 'from an import' };
   return since ? `since ${since.slice(0, 16).replace('T', ' ')} UTC, began ${began[origin]}` : 'of unknown age and origin';
 }
