@@ -132,6 +132,7 @@ impl AppProxy {
             shared_pool: config.forwarding.share,
             move_sessions: config.forwarding.move_sessions,
             notifications: config.forwarding.notifications,
+            limit_stalled_clients: config.forwarding.limit_stalled_clients,
             origin: clock_origin,
             needs_refresh: true,
             sync_replicas: false,

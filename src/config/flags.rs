@@ -422,6 +422,11 @@ pub struct ForwardingFlags {
     /// command is refused, as Redis itself refuses it
     #[arg(long, env = "HIVE_MAINT_NOTIFICATIONS", value_name = "on|off", default_value = "on")]
     pub maint_notifications: String,
+
+    /// Whether to disconnect clients that stall in large transfers once their socket buffers take
+    /// about 100 MiB together. With `off`, each such client can take several MiB of memory
+    #[arg(long, env = "HIVE_LIMIT_STALLED_CLIENTS", value_name = "on|off", default_value = "on")]
+    pub limit_stalled_clients: String,
 }
 
 /// What every process needs that runs for long.

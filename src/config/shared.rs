@@ -28,6 +28,8 @@ pub struct Forwarding {
     pub move_sessions: bool,
     /// Clients may ask for notifications while they wait for a master.
     pub notifications: bool,
+    /// The socket buffers of clients that do not keep up have a limit.
+    pub limit_stalled_clients: bool,
 }
 
 /// The settings of the log and of DNS, which both long-running commands have.
@@ -137,6 +139,11 @@ pub(crate) fn parse_forwarding(
         notifications: reader.is_first_choice(
             "--maint-notifications",
             &flags.maint_notifications,
+            ["on", "off"],
+        ),
+        limit_stalled_clients: reader.is_first_choice(
+            "--limit-stalled-clients",
+            &flags.limit_stalled_clients,
             ["on", "off"],
         ),
     }

@@ -382,6 +382,7 @@ fn start_proxies(
         shared_pool: config.forwarding.share,
         move_sessions: config.forwarding.move_sessions,
         notifications: config.forwarding.notifications,
+        limit_stalled_clients: config.forwarding.limit_stalled_clients,
         needs_refresh: true,
         sync_replicas: config.sync_replicas > 0,
         sync_reads: config.sync_reads,

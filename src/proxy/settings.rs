@@ -28,6 +28,8 @@ pub struct ProxySettings {
     pub move_sessions: bool,
     /// `--maint-notifications`: whether clients may ask for `FAILING_OVER` and `FAILED_OVER`.
     pub notifications: bool,
+    /// `--limit-stalled-clients`: whether the socket buffers of stalled sessions have a limit.
+    pub limit_stalled_clients: bool,
     /// The zero of the control plane's clock, from which the times in a move policy count.
     pub origin: Instant,
     /// Whether data is only forwarded until the time given to [`crate::Proxy::refresh_gate`].

@@ -963,6 +963,7 @@ mod tests {
             splice: false,
             shared_pool: false,
             notifications: true,
+            limit_stalled_clients: true,
             move_sessions: true,
             origin: std::time::Instant::now(),
             needs_refresh: false,

@@ -255,6 +255,14 @@ fn queued_mib(proxy: SocketAddr, master: SocketAddr) -> u64 {
     queues.map(|bytes| u64::from_str_radix(bytes, 16).unwrap()).sum::<u64>() >> 20
 }
 
+fn ask_without_reading(proxy: &TestProxy) -> RespClient {
+    let mut client = RespClient::new(dial_with_small_buffers(proxy.addr()));
+    client.send(&["GET", "a"]);
+    // Waits for the beginning of the reply, or for the end of the connection.
+    let _ = client.stream.peek(&mut [0]);
+    client
+}
+
 /// Without a limit, the kernel would hold the whole reply of each client, 1 GiB in all.
 #[test]
 fn the_socket_buffers_of_clients_that_do_not_read_are_limited() {
@@ -264,13 +272,7 @@ fn the_socket_buffers_of_clients_that_do_not_read_are_limited() {
     let value = "x".repeat(1 << 20);
     server.query(&["SET", "a", &value]);
     let proxy = TestProxy::forwarding_with(server.socket_addr(), disable_sharing);
-    let ask = |_| {
-        let mut client = RespClient::new(dial_with_small_buffers(proxy.addr()));
-        client.send(&["GET", "a"]);
-        // Waits for the beginning of the reply, or for the end of the connection.
-        let _ = client.stream.peek(&mut [0]);
-        client
-    };
+    let ask = |_| ask_without_reading(&proxy);
     let mut stalled: Vec<RespClient> = (0..1000).map(ask).collect();
     wait::until("the sessions above the budget are closed", || {
         proxy.cut_count(CloseReason::Outstanding) >= 600
@@ -283,4 +285,25 @@ fn the_socket_buffers_of_clients_that_do_not_read_are_limited() {
     wait::until("the others have left", || proxy.list_clients(10).clients.len() == 1);
     stalled.extend((0..10).map(ask));
     stalled.iter_mut().for_each(|client| assert!(client.reply() == value));
+}
+
+#[test]
+fn the_limit_for_stalled_clients_can_be_switched_off() {
+    let Some(binary) = find_redis() else { return };
+    hive_test_support::process::raise_open_files();
+    let server = hive_test_support::redis_server::RedisServer::master(&binary);
+    let value = "x".repeat(256 << 10);
+    server.query(&["SET", "a", &value]);
+    for is_limited in [true, false] {
+        let proxy = TestProxy::forwarding_with(server.socket_addr(), |settings| {
+            disable_sharing(settings);
+            settings.limit_stalled_clients = is_limited;
+        });
+        let mut stalled: Vec<_> = (0..600).map(|_| ask_without_reading(&proxy)).collect();
+        if is_limited {
+            wait::until("a session is closed", || proxy.cut_count(CloseReason::Outstanding) > 0);
+        } else {
+            stalled.iter_mut().for_each(|client| assert!(client.reply() == value));
+        }
+    }
 }

@@ -73,6 +73,7 @@ pub fn proxy_settings() -> ProxySettings {
         shared_pool: false,
         move_sessions: true,
         notifications: true,
+        limit_stalled_clients: true,
         origin: Instant::now(),
         needs_refresh: false,
         sync_replicas: false,

@@ -687,6 +687,9 @@ impl FlowBuffer {
             return Poll::Ready(readiness.map_err(|_| io.filter.direction.end_on_write_error()));
         }
         let (worker, now) = (io.filter.slot.worker(), io.filter.worker.now());
+        if !worker.shared.settings.limit_stalled_clients {
+            return Poll::Pending;
+        }
         let stall = self.stall.get_or_insert_with(|| {
             let stall = Stall::begin(&worker.shared.stalled_bytes, io.from, now);
             if stall.may_time_out() {

@@ -248,6 +248,7 @@ fn sample_values(flag: &str) -> Vec<Value> {
         | "log-format"
         | "log-level"
         | "bind"
+        | "limit-stalled-clients"
         | "maint-notifications" => &[KEYWORD_SAMPLES],
         _ => &[DURATION_SAMPLES],
     };
