@@ -69,7 +69,12 @@ impl HistoryTracker {
         }
         // The id has the time at which the data set began empty, until `start-without` changes it.
         let is_unchanged = term.is_none_or(|it| it.data_version == 0);
-        let since = lineage.origin().filter(|_| is_unchanged).map(|(since, _)| since);
+        // After an interrupted promotion it has none, but the next leader sees the master before any client.
+        let begins_now =
+            facts.role.is_leader() && facts.master_copy().is_some_and(|it| it.info.keys == 0);
+        let since =
+            lineage.origin().map(|(since, _)| since).or(begins_now.then(|| facts.clock.wall()));
+        let since = since.filter(|_| is_unchanged);
         let origin = since.map_or(DataOrigin::Unknown, |_| DataOrigin::Empty);
         let new = DataSetHistory { lineage, restores, origin, since, ..DataSetHistory::default() };
         core::mem::replace(&mut self.previous, self.current.replace(new))

@@ -63,6 +63,37 @@ fn a_lost_data_set_is_reported_by_later_nodes_too_until_a_restore() {
     });
 }
 
+/// The new data set then gets an id without a time.
+#[test]
+fn a_loss_is_reported_although_the_first_promotion_is_interrupted() {
+    run_on_hive(3, default_config, |w| {
+        for kills_sidecar in [false, true] {
+            for delay in [0, MS, 3 * MS, 30 * MS] {
+                w.write_some(A, 10);
+                let before = history(w);
+                w.start_writers();
+                (A..=C).for_each(|host| w.crash_redis(host));
+                (A..=C).for_each(|host| w.start_redis(host));
+                let promoted = |w: &World| (A..=C).find(|host| w.is_master(*host));
+                w.expect(30 * SEC, "an empty Redis is promoted", |w| promoted(w).is_some());
+                let host = promoted(w).expect("there is a master");
+                w.run_for(delay);
+                if kills_sidecar {
+                    w.crash_sidecar(host);
+                    w.run_up_to(3 * SEC);
+                    w.start_sidecar(host);
+                } else {
+                    w.freeze_sidecar(host, 3 * SEC);
+                }
+                w.run_for(10 * SEC);
+                w.stop_writers();
+                let after = history(w);
+                assert!(after.origin == DataOrigin::Empty && after.loss > before.loss, "{after:?}");
+            }
+        }
+    });
+}
+
 #[test]
 fn a_loss_is_reported_for_a_day() {
     run_on_hive(3, default_config, |w| {
