@@ -42,7 +42,8 @@ impl SidecarChecker {
         }
         let (in_flight, inputs) = (self.in_flight.clone(), self.inputs.clone());
         let check = async move {
-            let result = timeout(SIDECAR_CHECK_TIMEOUT, query_has_sidecar(&connector, node)).await;
+            let result =
+                timeout(SIDECAR_CHECK_TIMEOUT.get(), query_has_sidecar(&connector, node)).await;
             lock(&in_flight).remove(&(addr, node));
             match result {
                 Ok(Ok((run_id, has_sidecar))) => {
@@ -65,7 +66,7 @@ async fn query_has_sidecar(
     connector: &Connector,
     node: NodeId,
 ) -> Result<(RunId, bool), StreamingError> {
-    let mut connection = StreamingConnection::open(connector, SIDECAR_CHECK_TIMEOUT).await?;
+    let mut connection = StreamingConnection::open(connector, SIDECAR_CHECK_TIMEOUT.get()).await?;
     let info = connection.query_text(&["INFO", "server"], MAX_INFO_SERVER_BYTES).await?;
     let run_id = info.lines().find_map(|line| line.strip_prefix("run_id:"));
     let run_id = run_id.and_then(|id| HexId::parse(id.trim_end())).ok_or_else(protocol_error)?;

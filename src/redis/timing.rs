@@ -33,7 +33,7 @@ pub const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The time limit of the search for the setting that keeps other nodes out of the local Redis.
 pub const DIAGNOSIS_TIMEOUT: ShortLimit = ShortLimit::from_millis(1_000);
 /// The time limit for `CLIENT LIST` on the master, which shows whether its sidecar is connected.
-pub const SIDECAR_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+pub const SIDECAR_CHECK_TIMEOUT: ShortLimit = ShortLimit::from_millis(5_000);
 
 // Settings and credentials
 
