@@ -1,5 +1,8 @@
 //! The limits that `start-redis.sh` puts on the buffers of clients.
 
+use std::io::{self, Write};
+use std::net::TcpStream;
+
 use hive_test_support::redis_server::send;
 use hive_test_support::servers::{find_server, servers_with_volumes};
 use hive_test_support::wait;
@@ -94,7 +97,12 @@ fn a_value_of_100_mib_fits_the_default_limit() {
         let Some(container) = start_master(server, 1024) else { continue };
         let mut client = container.connect(&[PASSWORD]).expect("a login");
         redis::cmd("SET").arg("a").arg(&value).exec(&mut client).expect(server);
-        let read: Vec<u8> = redis::cmd("GET").arg("a").query(&mut client).expect(server);
-        assert_eq!(read.len(), value.len());
+        // The client library needs minutes to parse such a reply in a debug build.
+        let mut raw =
+            TcpStream::connect(format!("{}:{}", container.ip, container.port)).expect(server);
+        let requests =
+            redis::pipe().cmd("AUTH").arg(PASSWORD).get("a").cmd("QUIT").get_packed_pipeline();
+        raw.write_all(&requests).expect(server);
+        assert!(io::copy(&mut raw, &mut io::sink()).expect(server) > value.len() as u64);
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct FakeContainer {
     pub persistence: &'static str,
     mode: Mode,
     pub ip: String,
-    port: u16,
+    pub port: u16,
 }
 
 impl FakeContainer {
