@@ -82,7 +82,7 @@ fn assert_grows_and_replaces_a_master(options: LocalClusterOptions) {
     });
     let headline = output.lines().next().unwrap_or_default();
     assert_text("healthy_headline", headline);
-    assert_eq!(output.lines().count(), 8, "{output}");
+    assert_eq!(output.lines().count(), 9, "{output}");
     let master = cluster.roles(0).0;
     let writable = "redis_hive_cluster_writable_slots{shard=\"0\"} 5462\n";
     wait_for_page(&cluster, master, "/metrics", writable);
