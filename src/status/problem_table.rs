@@ -467,7 +467,7 @@ with_cluster_problems! {
             "If a request takes the memory, such as a script that never stops allocating, stop the application that sends it. Otherwise Redis needs more memory.",
             RAISE_MEMORY,
             "[kubernetes] Right after the upgrade, delete each pod whose Redis is down, and no other, so that it gets the new limit first. Otherwise the rollout can stop a pod that has the last copy of the data:",
-            "$ {restart}"]
+            "$ {kubectl} delete pod {pod} --now"]
         see "operate/upgrade.md#raise-the-memory-while-a-pod-is-down";
     ClientMemory "client-memory" Risk
         says "the buffers of clients, and not the data, have taken too much memory in the Redis of {}"
