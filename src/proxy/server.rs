@@ -77,7 +77,7 @@ async fn run_worker(
     let pool = Rc::new(ConnectionPool::new(upstream.clone()));
     let [direct, redirected] = [false, true].map(|redirected| {
         let (worker, upstream, pool) = (worker.clone(), upstream.clone(), pool.clone());
-        Rc::new(ClientIntake { worker, upstream, pool, redirected })
+        Rc::new(ClientIntake { worker, upstream, pool, redirected, last_disconnect: None.into() })
     });
     spawn_local(worker.run_events(move |master_changed| {
         if master_changed {

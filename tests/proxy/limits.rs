@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use hive_proxy::protocol::CloseReason;
 use hive_test_support::servers::find_redis;
@@ -306,4 +307,41 @@ fn the_limit_for_stalled_clients_can_be_switched_off() {
             stalled.iter_mut().for_each(|client| assert!(client.reply() == value));
         }
     }
+}
+
+/// The master disconnects two clients in the middle of their requests, as Redis does at
+/// `maxmemory-clients`. Returns the second client, which still waits, and when its request was sent.
+fn disconnect_in_a_burst() -> (FakeMaster, TestProxy, RespClient, Instant) {
+    let master = FakeMaster::with_rule(|args| (args[0] == "HGETALL").then_some(FakeAction::Close));
+    let proxy = TestProxy::forwarding_with(master.addr, |settings| {
+        (settings.threads, settings.shared_pool) = (1, false);
+    });
+    let (mut first, mut second) = (proxy.pinged_client(), proxy.pinged_client());
+    first.send(&["HGETALL", "large"]);
+    first.expect_eof();
+    let sent = Instant::now();
+    second.send(&["HGETALL", "large"]);
+    master.await_no_connections();
+    second.expect_silence("the client must not repeat its request yet");
+    (master, proxy, second, sent)
+}
+
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+#[test]
+fn clients_that_are_disconnected_together_learn_it_later() {
+    let (_master, proxy, client, sent) = disconnect_in_a_burst();
+    proxy.pinged_client();
+    client.expect_eof();
+    assert!(sent.elapsed() >= MIN_RETRY_DELAY);
+    drop(client);
+    proxy.wait_for("all clients have left", |c| c.clients == 0);
+}
+
+#[test]
+fn clients_of_a_replaced_master_learn_it_at_once() {
+    let (_master, proxy, client, sent) = disconnect_in_a_burst();
+    proxy.switch_to(2, FakeMaster::start().addr);
+    client.expect_eof();
+    assert!(sent.elapsed() < MIN_RETRY_DELAY);
 }

@@ -24,7 +24,7 @@ use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut
 use super::pooled::{has_enough_poolable_sends, has_only_ordinary_requests, record_dedicated_send};
 use super::{
     ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, discard_until_eof,
-    master_change, update_hold_notification,
+    master_change, retry_delay, update_hold_notification,
 };
 use crate::clients::DedicatedReason;
 use crate::protocol::{CloseReason, MasterChangeKind, OWN_REPLY, Rewrite, SessionState};
@@ -284,6 +284,9 @@ impl DedicatedSession {
             Ok(()) if self.session.slot.hold_notified.get() => {
                 return Some(SessionEnd::UpstreamClosed);
             }
+            Ok(()) | Err(SessionEnd::UpstreamClosed) if retry_delay::record(&self.session) => {
+                return Some(SessionEnd::DelayRetry(self.generation));
+            }
             // Both directions have ended, so closing the socket sends the end of file.
             Ok(()) if self.requests.done => {}
             Ok(()) => socket::shutdown_write(&self.session.client),
@@ -432,6 +435,7 @@ impl DedicatedSession {
                 self.session.close(SessionEnd::Cut(CloseReason::Outstanding));
             }
             SessionEnd::Cut(_)
+            | SessionEnd::DelayRetry(_)
             | SessionEnd::Unanswered(_)
             | SessionEnd::Drained
             | SessionEnd::Unconfirmed

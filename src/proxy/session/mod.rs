@@ -13,6 +13,7 @@ mod dedicated;
 mod forwarding_checks;
 mod master_change;
 mod pooled;
+mod retry_delay;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -74,6 +75,8 @@ pub(crate) struct ClientIntake {
     pub(crate) pool: Rc<ConnectionPool<PooledSessionCell>>,
     /// The clients came through the read endpoint, which had no local copy for them.
     pub(crate) redirected: bool,
+    /// When the master last disconnected one of these clients in the middle of a request.
+    pub(crate) last_disconnect: Cell<Option<Time>>,
 }
 
 impl ClientIntake {
@@ -252,6 +255,7 @@ impl Session {
             | SessionEnd::ClientGone
             | SessionEnd::UpstreamClosed
             | SessionEnd::Reconnect(_) => {}
+            SessionEnd::DelayRetry(generation) => retry_delay::close_later(self, generation),
             SessionEnd::Drained => self.close_with_errors(String::new()),
             SessionEnd::Unconfirmed => self.close(SessionEnd::Unanswered(0)),
             SessionEnd::Unanswered(requests) => {
@@ -343,6 +347,9 @@ enum SessionEnd {
     ClientGone,
     /// The connection to the master broke, or the master disconnected this client.
     UpstreamClosed,
+    /// The master of this generation has disconnected this client and others in the middle of their
+    /// requests.
+    DelayRetry(u64),
     /// The client has all its replies and is closed without an error, for example because this node
     /// stops.
     Drained,
