@@ -41,6 +41,15 @@ fn start_script(hive: &Hive, host: u8, script: &str) -> Connection {
     client
 }
 
+fn break_links_to_busy_master(hive: &Hive, master: u8) {
+    for replica in all_but(master) {
+        query_redis::<()>(hive, replica, "CLIENT KILL TYPE master");
+        wait::until("the replica has stopped asking", || {
+            hive.info_field(replica, "master_port").as_deref() == Some("1")
+        });
+    }
+}
+
 #[test]
 fn clients_wait_for_a_second_copy_after_two_deaths() {
     let Some(mut hive) = Hive::with_flags(3, &["--hold-timeout=2s"]) else { return };
@@ -120,13 +129,31 @@ fn a_stopping_master_with_an_endless_script_yields() {
     let master = hive.wait_until_stable().master;
     let keys = write_keys(&hive, 1, "old", 20, 2);
     let _client = start_script(&hive, master, "redis.call('FLUSHALL') while true do end");
-    for replica in all_but(master) {
-        query_redis::<()>(&hive, replica, "CLIENT KILL TYPE master");
+    // Redis 6.2 would forget its offset, and a master does not yield to a copy without one.
+    if !hive.info_field(all_but(master)[0], "redis_version").expect("a version").starts_with("6.") {
+        break_links_to_busy_master(&hive, master);
     }
     hive.send_sigterm(master);
     let successor = wait_for_successor(&hive, master);
     put_with_retry(&hive, successor, "new", "1");
     assert_has_keys(&hive, successor, &all_but(master), &keys);
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn replicas_that_a_busy_master_has_refused_keep_the_data_when_it_returns_empty() {
+    let Some(mut hive) = Hive::with_options(3, |options| options.auth = password_auth()) else {
+        return;
+    };
+    let master = hive.wait_until_stable().master;
+    let keys = write_keys(&hive, 1, "old", 20, 2);
+    let _client = start_script(&hive, master, "redis.call('FLUSHALL') while true do end");
+    break_links_to_busy_master(&hive, master);
+    hive.kill(master, NodePart::Redis);
+    hive.restart(master, NodePart::Redis);
+    let successor = wait_for_successor(&hive, master);
+    put_with_retry(&hive, successor, "new", "1");
+    assert_all_have_keys(&mut hive, 1, &keys);
 }
 
 #[test]
