@@ -24,14 +24,11 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Also returns what the file in this directory has.
     pub async fn open(dir: &Path) -> (HistoryFile<T>, Option<T>) {
         let path = dir.join(FILE_NAME);
-        let read = spawn_blocking({
+        let reading = spawn_blocking({
             let path = path.clone();
-            move || {
-                serde_json::from_reader(io::BufReader::new(File::open(path).ok()?.take(MAX_BYTES)))
-                    .ok()
-            }
+            move || read(&path)
         });
-        let stored: Option<T> = timeout(READ_TIMEOUT, read).await.ok().and_then(|it| it.ok()?);
+        let stored: Option<T> = timeout(READ_TIMEOUT, reading).await.ok().and_then(|it| it.ok()?);
         let (sender, changes) = watch::channel(stored.clone());
         tokio::spawn(write_changes(path, changes));
         (HistoryFile(sender), stored)
@@ -44,6 +41,18 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static
             self.0.send_replace(history);
         }
     }
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let parse = |file: File| Ok(serde_json::from_reader(io::BufReader::new(file.take(MAX_BYTES)))?);
+    let result = File::open(path).and_then(parse);
+    if let Some(error) = result.as_ref().err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
+        tracing::warn!(
+            event = "history_unreadable", file = %path.display(), %error,
+            "cannot read the history of the data: the sidecar will write this file again"
+        );
+    }
+    result.ok()
 }
 
 async fn write_changes<T: Serialize>(path: PathBuf, mut changes: watch::Receiver<T>) {
