@@ -13,8 +13,9 @@ fn served_master(w: &World) -> Option<usize> {
     (A..=C).find(|master| works(*master) && (A..=C).any(|host| w.routes_to(host, *master)))
 }
 
+/// Afterwards A leads.
 fn start(w: &mut World) {
-    if w.config.sync_replicas > 0 { w.start_sync_hive() } else { w.start_hive() }
+    if w.config.sync_replicas > 0 { w.start_hive_at_once() } else { w.start_hive() }
 }
 
 fn wait_for_served_master(w: &mut World, timeout: Micros) -> usize {
