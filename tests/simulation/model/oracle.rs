@@ -28,6 +28,9 @@ const FULL_SYNC: Micros = 2 * SEC;
 /// `--bootstrap-timeout`
 const BOOTSTRAP: Micros = 10 * SEC;
 
+/// After repeated deaths of masters, a hive whose writes need no replica waits this long for one.
+const SECOND_COPY_WAIT: Micros = 30 * SEC;
+
 /// Writes must also work after this time, in which the timers for unusable nodes have expired.
 const HOLD: Micros = 12 * SEC;
 
@@ -426,6 +429,16 @@ impl Oracle {
         MAX_OUTAGE + FULL_SYNC + loading + wait
     }
 
+    /// That wait is only allowed after two masters were replaced, and if `status` explains it.
+    fn second_copy_wait(&mut self, host: usize) -> Micros {
+        let world = &mut self.world;
+        let may_wait = (self.mode == Mode::Available || world.config.sync_preferred)
+            && world.leaderships_started() > 2
+            && world.hosts[host].sidecar.is_some()
+            && world.read_status(host).iter().any(|it| it.problem.code == Code::MastersDie);
+        if may_wait { SECOND_COPY_WAIT } else { 0 }
+    }
+
     /// Whether a write succeeds in time: through every member of `group` if no link is cut, and
     /// otherwise through any node.
     fn await_write(&mut self, group: Option<&[usize]>, timeout: Micros) -> bool {
@@ -457,7 +470,10 @@ impl Oracle {
             // A change of the master may make a replica load once more than the budget expects.
             let writes = self.await_write(group.as_deref(), timeout) || {
                 let loading = self.world.invariants.load_time - loaded_before;
-                group.is_some() && self.await_write(group.as_deref(), loading)
+                group.as_deref().is_some_and(|group| {
+                    let extra = loading + self.second_copy_wait(group[0]);
+                    self.await_write(Some(group), extra)
+                })
             };
             self.check_data(None)?;
             let has_waited = std::mem::take(&mut is_patient);
