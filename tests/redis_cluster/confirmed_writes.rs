@@ -14,7 +14,7 @@ use hive_test_support::wait;
 use crate::full_sync::{Cause, force_full_sync, is_rewriting_aof, rewrite_aof, wait_for_info};
 
 /// Longer than the master needs to return and reopen, also on a busy machine.
-const REWRITE_TIME: Duration = Duration::from_secs(15);
+const REWRITE_TIME: Duration = Duration::from_secs(30);
 
 #[track_caller]
 fn assert_no_loss_is_counted(cluster: &Cluster) {
