@@ -326,7 +326,7 @@ fn disconnect_in_a_burst() -> (FakeMaster, TestProxy, RespClient, Instant) {
     (master, proxy, second, sent)
 }
 
-const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(4);
 
 #[test]
 fn clients_that_are_disconnected_together_learn_it_later() {

@@ -15,9 +15,11 @@ use super::{Session, SessionEnd};
 
 /// Disconnects that follow each other within this time belong to one burst.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
-/// Redis needs about this long to work through a burst and to send the remaining replies.
-const MIN_DELAY: Duration = Duration::from_secs(2);
-const MAX_JITTER_MS: u64 = 4_000;
+/// Redis needs up to this long to build a gigabyte of replies. A retry that arrives earlier prolongs the
+/// burst, during which Redis answers no other client.
+const MIN_DELAY: Duration = Duration::from_secs(4);
+/// The retries must arrive more slowly than their replies leave. This spreads a gigabyte to 125 MB/s.
+const MAX_JITTER_MS: u64 = 8_000;
 
 /// Notes that the master has closed this session's connection. Returns whether the client is part of
 /// a burst: it waits for an ordinary reply, and so did another client that was closed just before.
