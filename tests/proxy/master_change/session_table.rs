@@ -229,10 +229,11 @@ fn half_requests_bound_sessions_and_tunnels_are_cut(binary: &Path) {
     let mut pair = ReplicatedPair::start(binary);
     let half = |pair: &ReplicatedPair, session: &mut RespClient| {
         let before = pair.proxy.counters().bytes_up;
-        session.stream.write_all(b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$9000000\r\n").unwrap();
-        session.stream.write_all(&vec![b'x'; 1_000_000]).unwrap();
-        pair.proxy
-            .wait_for("a part of the request is forwarded", |c| c.bytes_up > before + 900_000);
+        let mut part = b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$9000000\r\n".to_vec();
+        part.resize(1_000_000, b'x');
+        session.stream.write_all(&part).unwrap();
+        // Bytes that are still in the proxy would give every change the reason `HalfRequest`.
+        pair.proxy.wait_for("that part is forwarded", |c| c.bytes_up >= before + part.len() as u64);
     };
     assert_never_moves(&mut pair, "half a request", half, CloseReason::HalfRequest);
     let replconf = |_: &ReplicatedPair, session: &mut RespClient| {
