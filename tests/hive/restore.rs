@@ -359,6 +359,25 @@ fn an_empty_hive_names_the_path_that_it_cannot_read() {
 }
 
 #[test]
+fn a_backup_is_not_blamed_for_a_redis_that_starts_late() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    start_restoring_node(&mut hive, 1, &[]);
+    hive.wait_until_stable();
+    let keys = write_keys(&hive, 1, "old", 10, 0);
+    let backup = backup_bytes(&hive);
+    hive.kill(1, NodePart::Both);
+    add_backup(&hive, 1, HIVE_NAME, 1, &backup);
+
+    hive.restart(1, NodePart::Sidecar);
+    // The text before the file has the name of this machine.
+    let text = problem_text(&hive, 1, Code::BackupAwaited);
+    assert_text("restore_from_without_redis", text.split_once(".rdb: ").expect("a file").1);
+    hive.restart(1, NodePart::Redis);
+    hive.wait_until_stable_for(LONG_TIMEOUT);
+    assert_all_have_keys(&mut hive, 1, &keys);
+}
+
+#[test]
 #[ignore = "a part of `tests/run all`"]
 fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };

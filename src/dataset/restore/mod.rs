@@ -199,7 +199,9 @@ fn check_loadable(
     force: bool,
     result: AdminResult,
 ) -> Result<RdbReader, Refusal> {
-    let version = server.version.unwrap_or_default();
+    let Some(version) = server.version else {
+        return Err((AdminResult::Failed, "the Redis of this node has not answered yet".into()));
+    };
     let writer = file.metadata.server.clone().unwrap_or("the server that wrote it".to_owned());
     if !rdb::can_read_file(version, server.valkey, &file.metadata) {
         let format = match file.metadata.version {
