@@ -47,6 +47,11 @@ persistence:
   size: 8Gi
   # -- StorageClass of the volumes. If empty, the default StorageClass of Kubernetes is used. `-` requests volumes without a class
   storageClass: ""
+  # -- Labels of new PersistentVolumeClaims. Kubernetes cannot change them in an existing StatefulSet, so an upgrade keeps the
+  # labels with which the StatefulSet was created
+  labels: {}
+  # -- Annotations of new PersistentVolumeClaims. An upgrade keeps the annotations with which the StatefulSet was created
+  annotations: {}
   # -- When Redis syncs its append-only file to the disk: `everysec` (once a second) or `always` (before each reply). A line
   # `appendfsync always` in `redis.config` overrides `everysec`
   appendfsync: everysec
@@ -334,6 +339,8 @@ topologySpreadConstraints: null
 podLabels: {}
 # -- Additional annotations for the pods
 podAnnotations: {}
+# -- Additional annotations for the StatefulSets of the shards
+workloadAnnotations: {}
 # -- Additional entries for `/etc/hosts` in the pods
 hostAliases: []
 # -- DNS settings of the pods
@@ -346,6 +353,9 @@ security:
   runAsGroup: 65532
   # -- ID of the group that owns the mounted volumes and Secrets. 0 or null lets the platform choose the ID, as OpenShift requires
   fsGroup: 65532
+# -- Fields for the `securityContext` of all containers of the chart, including those of hooks and jobs. They are merged into the
+# chart's own settings: a read-only root file system, no privilege escalation and no capabilities
+containerSecurityContext: {}
 
 # -- Additional volumes for the Redis pods
 extraVolumes: []
@@ -395,6 +405,11 @@ monitoring:
     interval: 15s
     # -- Additional labels for the PodMonitor, such as the label by which your Prometheus selects PodMonitors
     labels: {}
+    # -- Rules that relabel each pod before Prometheus scrapes it, written like `relabelings` of a PodMonitor. The alerts and the
+    # dashboard need the labels `namespace`, `job`, `pod` and `instance`
+    relabelings: []
+    # -- Rules that relabel or drop the scraped metrics, written like `metricRelabelings` of a PodMonitor
+    metricRelabelings: []
   rules:
     # -- Create a PrometheusRule with the alerts. They cover all releases of this chart that Prometheus scrapes, so enable this in
     # only one release

@@ -12,6 +12,7 @@ mod lint;
 mod monitoring;
 mod object_storage;
 mod overlays;
+mod platforms;
 mod release;
 mod rollout;
 mod rules;

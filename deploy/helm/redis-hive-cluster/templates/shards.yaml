@@ -2,7 +2,7 @@
 {{- include "redis-hive-cluster.checks" . }}
 {{- $values := .Values }}
 {{- $name := include "redis-hive.fullname" . }}
-{{- $checksum := dict "checksum/pod" (include "redis-hive-cluster.podChecksum" .) }}
+{{- $annotations := merge (dict "checksum/pod" (include "redis-hive-cluster.podChecksum" .)) $values.workloadAnnotations }}
 {{- range $shard := include "redis-hive-cluster.shardCount" . | int | until }}
 {{- $this := dict "root" $ "shard" $shard }}
 {{- $metadata := dict "root" $ "suffix" (printf "-%d" $shard) "component" "data" }}
@@ -10,7 +10,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "redis-hive.metadata" (merge (dict "annotations" $checksum) $metadata) | nindent 2 }}
+  {{- include "redis-hive.metadata" (merge (dict "annotations" $annotations) $metadata) | nindent 2 }}
 spec:
   replicas: {{ int $values.nodesPerShard }}
   serviceName: {{ $name }}-peers
@@ -22,7 +22,7 @@ spec:
     matchLabels:
       {{- include "redis-hive-cluster.shardLabels" $this | nindent 6 }}
   {{- if $values.persistence.enabled }}
-  {{- include "redis-hive.claimTemplates" (dict "root" $ "claim" (include "redis-hive-cluster.claim" $)) | nindent 2 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" $ "set" (print $name $metadata.suffix) "claim" (include "redis-hive-cluster.claim" $)) | nindent 2 }}
   {{- end }}
   template:
     {{- include "redis-hive-cluster.pod" $this | nindent 4 }}

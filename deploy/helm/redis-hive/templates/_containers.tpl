@@ -208,7 +208,7 @@
     terminationGracePeriodSeconds: 5
   resources:
     {{- toYaml .resources | nindent 4 }}
-  {{- include "redis-hive.containerSecurity" . | nindent 2 }}
+  {{- include "redis-hive.containerSecurity" .root | nindent 2 }}
   {{- $mounts := list }}
   {{- if $values.auth.enabled }}
   {{- $mounts = append $mounts (dict "name" "hive-secrets" "mountPath" "/etc/redis-hive-secrets" "readOnly" true) }}

@@ -5,6 +5,11 @@ the name of the file for Grafana; and isJobFullname, for a label `job` that is n
 {{- $monitoring := $root.Values.monitoring }}
 {{- with $monitoring.podMonitor }}
 {{- if .enabled }}
+{{- $relabelings := .relabelings }}
+{{- if $.isJobFullname }}
+{{- /* One release may have several hives or clusters, each under an alias: their pods have the same instance. */}}
+{{- $relabelings = prepend $relabelings (dict "targetLabel" "job" "replacement" (include "redis-hive.fullname" $root)) }}
+{{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -19,11 +24,13 @@ spec:
     - port: {{ $port }}
       path: /metrics
       interval: {{ $monitoring.podMonitor.interval }}
-      {{- if $.isJobFullname }}
-      # One release may have several hives or clusters, each under an alias: their pods have the same instance.
+      {{- with $relabelings }}
       relabelings:
-        - targetLabel: job
-          replacement: {{ include "redis-hive.fullname" $root }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $monitoring.podMonitor.metricRelabelings }}
+      metricRelabelings:
+        {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
 {{- end }}

@@ -13,7 +13,7 @@ storageClassName: {{ ternary "" . (eq (toString .) "-") | quote }}
 {{- end -}}
 
 {{/* The fields of the StatefulSet. A claim template can never change, so it has none of the labels that may. Takes a dict:
-root, and claim, its `spec` as text. */}}
+root, set (the name of the StatefulSet), and claim, its `spec` as text. */}}
 {{- define "redis-hive.claimTemplates" -}}
 {{- if semverCompare ">=1.27.0-0" .root.Capabilities.KubeVersion.Version -}}
 persistentVolumeClaimRetentionPolicy:
@@ -23,9 +23,36 @@ volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
     metadata:
-      name: data
+      {{- include "redis-hive.claimMetadata" . | nindent 6 }}
     spec:
       {{- .claim | nindent 6 }}
+{{- end -}}
+
+{{/* A running StatefulSet keeps the labels and annotations of its claim template, because Kubernetes would refuse a change only
+after Helm has applied the other objects. Takes a dict: root, set. */}}
+{{- define "redis-hive.claimMetadata" -}}
+{{- $source := .root.Values.persistence -}}
+{{- range lookup "apps/v1" "StatefulSet" .root.Release.Namespace .set | dig "spec" "volumeClaimTemplates" list -}}
+{{- $source = .metadata | default dict -}}
+{{- end -}}
+{{- $metadata := dict "name" "data" -}}
+{{- range $key := list "labels" "annotations" }}{{ with get $source $key }}{{ $_ := set $metadata $key . }}{{ end }}{{ end -}}
+{{- toYaml $metadata -}}
+{{- end -}}
+
+{{/* Warns of values that redis-hive.claimMetadata has ignored. Takes the same dict. */}}
+{{- define "redis-hive.notes.claimMetadata" -}}
+{{- $root := .root -}}
+{{- $kept := include "redis-hive.claimMetadata" . | fromYaml -}}
+{{- range $key, $verb := dict "labels" "label" "annotations" "annotate" -}}
+{{- if ne (get $kept $key | default dict | toJson) (get $root.Values.persistence $key | toJson) }}
+
+WARNING: persistence.{{ $key }} was not applied, because Kubernetes cannot change the claim template of an existing StatefulSet.
+To change the {{ $key }} of the PersistentVolumeClaims, run:
+
+  kubectl {{ $verb }} pvc --namespace {{ $root.Release.Namespace }} --selector app.kubernetes.io/instance={{ $root.Release.Name }},app.kubernetes.io/name={{ default $root.Chart.Name $root.Values.nameOverride }} --overwrite KEY=VALUE
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Size and class of a claim in words, equal for equal claims. Takes its `spec`, or an empty one for none. */}}

@@ -103,13 +103,11 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* No container may do more than its work. */}}
+{{/* No container may do more than its work. Takes the root. */}}
 {{- define "redis-hive.containerSecurity" -}}
+{{- $own := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- mergeOverwrite $own .Values.containerSecurityContext | toYaml | nindent 2 }}
 {{- end -}}
 
 {{/* Image and pull policy of a container. Takes what redis-hive.image takes. */}}

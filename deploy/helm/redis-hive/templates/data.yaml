@@ -6,14 +6,14 @@
 apiVersion: apps/v1
 kind: {{ $kind }}
 metadata:
-  {{- include "redis-hive.metadata" (dict "root" . "component" "data") | nindent 2 }}
+  {{- include "redis-hive.metadata" (dict "root" . "component" "data" "annotations" $values.workloadAnnotations) | nindent 2 }}
 spec:
   replicas: {{ int $values.replicas }}
   revisionHistoryLimit: {{ int $values.revisionHistoryLimit }}
   minReadySeconds: {{ int $values.minReadySeconds }}
   {{- include (ternary "redis-hive.statefulSet" "redis-hive.strategy" (eq $kind "StatefulSet")) . | nindent 2 }}
   {{- if $values.persistence.enabled }}
-  {{- include "redis-hive.claimTemplates" (dict "root" . "claim" (include "redis-hive.claim" .)) | nindent 2 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" . "set" (include "redis-hive.fullname" .) "claim" (include "redis-hive.claim" .)) | nindent 2 }}
   {{- end }}
   selector:
     matchLabels:

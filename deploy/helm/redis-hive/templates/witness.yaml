@@ -5,7 +5,7 @@ apiVersion: apps/v1
 # Never a second one while the first is still listed: it would be a node too many for the quorum.
 kind: StatefulSet
 metadata:
-  {{- include "redis-hive.metadata" (dict "root" . "suffix" "-witness" "component" "witness") | nindent 2 }}
+  {{- include "redis-hive.metadata" (dict "root" . "suffix" "-witness" "component" "witness" "annotations" $values.workloadAnnotations) | nindent 2 }}
 spec:
   replicas: 1
   revisionHistoryLimit: {{ int $values.revisionHistoryLimit }}

@@ -1,0 +1,132 @@
+//! What both charts offer so that they fit the rules and tools of a platform.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::api_server::{existing_object, render_chart_beside};
+use crate::helm::{
+    AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, cluster_chart_dir, helm_binaries, template,
+};
+use crate::objects::{as_slice, of_kind, parse_yaml, workloads};
+
+const VALUES: &str = "
+fullnameOverride: mine
+exporter: {enabled: true}
+upgradeCheck: {enabled: true}
+backup:
+  objectStorage:
+    enabled: true
+    endpoint: https://s3.example.com
+    bucket: backups
+    restoreFrom: a/b/backup-20260101T000000Z
+workloadAnnotations: {reload: 'true'}
+containerSecurityContext: {runAsNonRoot: true, readOnlyRootFilesystem: false}
+persistence: {enabled: true, labels: {tier: '1'}, annotations: {snapshots: daily}}
+monitoring:
+  podMonitor:
+    enabled: true
+    relabelings: [{targetLabel: team, replacement: shop}]
+    metricRelabelings: [{action: labeldrop, regex: id}]
+";
+
+/// Each chart, with the flag that adds the pods which only that chart has.
+fn charts() -> [(PathBuf, &'static str); 2] {
+    [
+        (chart_dir(), "--set=quorum=3,witness.enabled=true"),
+        (cluster_chart_dir(), "--set=backup.schedule=@daily,backup.volume.nfs.path=/"),
+    ]
+}
+
+fn parse(manifests: Result<String, String>) -> Vec<Value> {
+    parse_yaml(&manifests.expect("valid values")).expect("tests/tools installs PyYAML with Helm")
+}
+
+/// The objects of each chart with every kind of pod, for each version of Helm.
+fn releases() -> Vec<Vec<Value>> {
+    let render = |helm: PathBuf| {
+        charts().map(|(chart, own)| {
+            let args = [RELEASE, "--kube-version", KUBE_VERSION, AS_WITH_A_CLUSTER, own];
+            parse(template(&helm, &chart, &args, VALUES))
+        })
+    };
+    helm_binaries().into_iter().flat_map(render).collect()
+}
+
+/// The pods of hooks, and the pod templates of workloads and CronJobs.
+fn pods(objects: &[Value]) -> impl Iterator<Item = &Value> {
+    let jobs = of_kind(objects, "CronJob").map(|it| &it["spec"]["jobTemplate"]);
+    workloads(objects).chain(jobs).map(|it| &it["spec"]["template"]).chain(of_kind(objects, "Pod"))
+}
+
+#[test]
+fn every_container_gets_the_security_context_on_top_of_the_defaults() {
+    let expected = json!({
+        "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]},
+        "readOnlyRootFilesystem": false, "runAsNonRoot": true,
+    });
+    for objects in releases() {
+        let lists = pods(&objects)
+            .flat_map(|pod| ["initContainers", "containers"].map(|it| &pod["spec"][it]));
+        for container in lists.flat_map(as_slice) {
+            assert_eq!(container["securityContext"], expected, "{}", container["name"]);
+        }
+    }
+}
+
+#[test]
+fn only_the_workloads_get_their_annotations() {
+    for object in releases().iter().flatten() {
+        let is_annotated = object["metadata"]["annotations"]["reload"] == "true";
+        assert_eq!(is_annotated, object["kind"] == "StatefulSet", "{}", object["metadata"]);
+    }
+}
+
+#[test]
+fn the_relabelings_apply_to_the_sidecar_and_the_exporter() {
+    for objects in releases() {
+        let monitor = of_kind(&objects, "PodMonitor").next().expect("a PodMonitor");
+        for endpoint in [0, 1].map(|it| &monitor["spec"]["podMetricsEndpoints"][it]) {
+            let last = as_slice(&endpoint["relabelings"]).last();
+            assert_eq!(last, Some(&json!({"targetLabel": "team", "replacement": "shop"})));
+            assert_eq!(endpoint["metricRelabelings"][0]["action"], "labeldrop");
+        }
+    }
+}
+
+fn claim_metadata(objects: &[Value]) -> Vec<&Value> {
+    workloads(objects)
+        .filter_map(|it| it.pointer("/spec/volumeClaimTemplates/0/metadata"))
+        .collect()
+}
+
+#[test]
+fn only_a_new_stateful_set_takes_the_labels_and_annotations_of_claims() {
+    let given =
+        json!({"name": "data", "labels": {"tier": "1"}, "annotations": {"snapshots": "daily"}});
+    let none = json!({"name": "data"});
+    let values = |it: &Value| {
+        let persistence =
+            json!({"enabled": true, "labels": it["labels"], "annotations": it["annotations"]});
+        json!({"fullnameOverride": "mine", "persistence": persistence}).to_string()
+    };
+    for objects in releases() {
+        assert_eq!(claim_metadata(&objects)[0], &given);
+    }
+    let charts = [(chart_dir(), "mine", "quorum=2"), (cluster_chart_dir(), "mine-0", "shards=2")];
+    for helm in helm_binaries() {
+        for (chart, name, own) in &charts {
+            for (old, new) in [(&none, &given), (&given, &none)] {
+                let spec = json!({"resources": {"requests": {"storage": "8Gi"}}});
+                let set =
+                    json!({"spec": {"volumeClaimTemplates": [{"metadata": old, "spec": spec}]}});
+                let running = Vec::from_iter(existing_object("statefulsets", name, set));
+                let flag = Some(format!("--set={own}"));
+                let objects = parse(render_chart_beside(&helm, chart, running, &values(new), flag));
+                let found = claim_metadata(&objects);
+                assert_eq!(found[0], old);
+                assert!(found[1..].iter().all(|it| *it == new), "a new shard: {found:?}");
+            }
+        }
+    }
+}
