@@ -13,7 +13,8 @@ drainingShards: 0
 # -- Number of pods in each shard: the master and its replicas
 nodesPerShard: 2
 # -- With `required`, two pods of one shard never share a Kubernetes node, even if a pod must stay Pending. With `preferred`, they
-# may share one. Either way, a new pod prefers the Kubernetes node with the fewest pods of this release
+# may share one. Either way, a new pod prefers the Kubernetes node with the fewest pods of this release. With `none`, only your own
+# `affinity` applies
 antiAffinity: required
 
 # -- Values shared with a parent chart. `imageRegistry` applies to every image whose `registry` you have not changed, and

@@ -421,7 +421,10 @@ schedulerName: ""
 nodeSelector: {}
 # -- Tolerations of the pods
 tolerations: []
-# -- Affinity of the pods
+# -- With `required`, two pods of the hive, including a witness, never share a Kubernetes node, even if a pod must stay Pending.
+# With `preferred`, they may share one if no other is free. With `none`, only your own `affinity` applies
+antiAffinity: preferred
+# -- Affinity of the pods, in addition to `antiAffinity`
 affinity: {}
 # -- Topology spread constraints of the pods. With null, the pods are spread over Kubernetes nodes and zones where possible
 topologySpreadConstraints: null

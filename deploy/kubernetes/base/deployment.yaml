@@ -60,6 +60,15 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           matchLabelKeys: [pod-template-hash]
           labelSelector: *pods
+      # The scheduler ignores the constraints above on machines without a zone.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                matchLabelKeys: [pod-template-hash]
+                labelSelector: *pods
       # A native sidecar (Kubernetes 1.29): it starts before the hive and stops after it.
       initContainers:
         - name: redis

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::api_server::{existing_object, render_chart_beside};
 use crate::helm::{
-    AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, cluster_chart_dir, helm_binaries, template,
+    AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, chart_objects, cluster_chart_dir,
+    helm_binaries, newest_helm, template,
 };
 use crate::objects::{as_slice, of_kind, parse_yaml, workloads};
 
@@ -127,6 +128,34 @@ fn only_a_new_stateful_set_takes_the_labels_and_annotations_of_claims() {
                 assert_eq!(found[0], old);
                 assert!(found[1..].iter().all(|it| *it == new), "a new shard: {found:?}");
             }
+        }
+    }
+}
+
+/// The scenario `no-zones` of tests/kubernetes shows what the scheduler makes of these terms.
+#[test]
+fn the_pods_of_a_hive_and_its_witness_avoid_each_other() {
+    let Some(helm) = newest_helm() else { return };
+    let labels = json!({"app.kubernetes.io/name": RELEASE, "app.kubernetes.io/instance": RELEASE});
+    let all =
+        json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels}});
+    let mut same_revision = all.clone();
+    same_revision["matchLabelKeys"] = json!(["pod-template-hash"]);
+    let preferred = |term: &Value| {
+        let terms = json!([{"weight": 100, "podAffinityTerm": term}]);
+        json!({"preferredDuringSchedulingIgnoredDuringExecution": terms})
+    };
+    let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": [all]});
+    for (values, kubernetes, expected) in [
+        ("{}", KUBE_VERSION, preferred(&same_revision)),
+        ("{}", "1.30.0", preferred(&all)),
+        ("witness: {enabled: true}", KUBE_VERSION, preferred(&all)),
+        ("{witness: {enabled: true}, antiAffinity: required}", KUBE_VERSION, required),
+        ("antiAffinity: none", KUBE_VERSION, Value::Null),
+    ] {
+        for workload in workloads(&chart_objects(&helm, values, kubernetes)) {
+            let affinity = &workload["spec"]["template"]["spec"]["affinity"];
+            assert_eq!(affinity["podAntiAffinity"], expected, "{values} in {kubernetes}");
         }
     }
 }

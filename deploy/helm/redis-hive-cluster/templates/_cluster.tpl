@@ -98,28 +98,6 @@ resources:
 {{ include "redis-hive.containerSecurity" . }}
 {{- end -}}
 
-{{/* Keeps the copies of a shard on different machines, and spreads all pods evenly: a cluster only survives the death of a
-machine if most nodes are elsewhere. The topology spread alone is too weak for that. The scheduler ignores it on machines
-without a zone, and lets uneven zones or the load of other pods outweigh it. The spread is no requirement, which could leave
-a pod pending beside a dead machine or a local volume. The value `affinity` adds to this. Takes a dict: root, shard. */}}
-{{- define "redis-hive-cluster.affinity" -}}
-{{- $machine := dict "topologyKey" "kubernetes.io/hostname" -}}
-{{- $shard := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive-cluster.shardLabels" . | fromYaml))) $machine -}}
-{{- $all := merge (dict "labelSelector" (dict "matchLabels" (include "redis-hive.selectorLabels" .root | fromYaml))) $machine -}}
-{{- $affinity := deepCopy .root.Values.affinity -}}
-{{- $apart := $affinity.podAntiAffinity | default dict -}}
-{{- $required := $apart.requiredDuringSchedulingIgnoredDuringExecution | default list -}}
-{{- /* The scheduler scales the sums of the weights to its full range, so 1 is not weak. */ -}}
-{{- $preferred := prepend ($apart.preferredDuringSchedulingIgnoredDuringExecution | default list) (dict "weight" 1 "podAffinityTerm" $all) -}}
-{{- if eq .root.Values.antiAffinity "required" -}}
-{{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (prepend $required $shard) -}}
-{{- else -}}
-{{- $preferred = append $preferred (dict "weight" 100 "podAffinityTerm" $shard) -}}
-{{- end -}}
-{{- $_ := set $apart "preferredDuringSchedulingIgnoredDuringExecution" $preferred -}}
-{{- set $affinity "podAntiAffinity" $apart | toYaml -}}
-{{- end -}}
-
 {{/* The StatefulSet of shard 0 as JSON; `{}` if there is none, or without `lookup`. */}}
 {{- define "redis-hive-cluster.runningShard" -}}
 {{- lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) | toJson -}}

@@ -12,7 +12,8 @@ metadata:
     {{- $own := dict "kubectl.kubernetes.io/default-container" "hive" "checksum/config" (include "redis-hive-cluster.config" $root | sha256sum) }}
     {{- merge (dict) $values.podAnnotations $own (include "redis-hive.scrapeAnnotations" $root | fromYaml) $values.commonAnnotations | toYaml | nindent 4 }}
 spec:
-  {{- $affinity := include "redis-hive-cluster.affinity" $this | fromYaml }}
+  {{- $shardLabels := include "redis-hive-cluster.shardLabels" $this | fromYaml }}
+  {{- $affinity := include "redis-hive.affinity" (dict "root" $root "affinity" $values.affinity "shardLabels" $shardLabels) | fromYaml }}
   {{- include "redis-hive.podSettings" (merge (dict "root" $root "affinity" $affinity) (pick $values "nodeSelector" "tolerations")) | nindent 2 }}
   initContainers:
     {{- with $values.extraInitContainers }}

@@ -77,6 +77,39 @@ affinity:
 {{- include "redis-hive.topologySpread" . }}
 {{- end -}}
 
+{{/* Adds the terms of `antiAffinity`, which keep the pods of a hive or of a shard on different machines. The topology spread alone
+is too weak for that: the scheduler ignores it on machines without a zone, and lets uneven zones or the load of other pods
+outweigh it. Takes a dict: root, affinity (the user's), and perhaps surges or shardLabels. */}}
+{{- define "redis-hive.affinity" -}}
+{{- $affinity := deepCopy .affinity -}}
+{{- if ne .root.Values.antiAffinity "none" -}}
+{{- $labels := include "redis-hive.selectorLabels" .root | fromYaml -}}
+{{- $machine := dict "topologyKey" "kubernetes.io/hostname" -}}
+{{- $copies := merge (dict "labelSelector" (dict "matchLabels" (.shardLabels | default $labels))) $machine -}}
+{{- $apart := $affinity.podAntiAffinity | default dict -}}
+{{- $required := $apart.requiredDuringSchedulingIgnoredDuringExecution | default list -}}
+{{- $preferred := $apart.preferredDuringSchedulingIgnoredDuringExecution | default list -}}
+{{- if .shardLabels -}}
+{{- /* A cluster only survives the death of a machine if most nodes are elsewhere. That is no requirement, which could leave a pod
+pending beside a dead machine or a local volume. The scheduler scales the sums of the weights to its full range, so 1 is not weak. */ -}}
+{{- $all := merge (dict "labelSelector" (dict "matchLabels" $labels)) $machine -}}
+{{- $preferred = prepend $preferred (dict "weight" 1 "podAffinityTerm" $all) -}}
+{{- end -}}
+{{- if eq .root.Values.antiAffinity "required" -}}
+{{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (prepend $required $copies) -}}
+{{- else -}}
+{{- /* As in redis-hive.topologySpread, the old pods of a rollout must not push two new ones onto one machine. */ -}}
+{{- if and .surges (semverCompare ">=1.31.0-0" .root.Capabilities.KubeVersion.Version) -}}
+{{- $_ := set $copies "matchLabelKeys" (list "pod-template-hash") -}}
+{{- end -}}
+{{- $preferred = append $preferred (dict "weight" 100 "podAffinityTerm" $copies) -}}
+{{- end -}}
+{{- with $preferred }}{{ $_ := set $apart "preferredDuringSchedulingIgnoredDuringExecution" . }}{{ end -}}
+{{- $_ := set $affinity "podAntiAffinity" $apart -}}
+{{- end -}}
+{{- toYaml $affinity -}}
+{{- end -}}
+
 {{/* Softly over machines and zones, unless the values say otherwise. With one pod more during a rollout only pods of
 the new revision count: the old ones, which go, would push two new ones onto one machine. A rollout without such a pod
 fills the place that it emptied, and there all nodes count, so that a witness stays apart from the data. */}}

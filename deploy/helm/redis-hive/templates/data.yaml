@@ -23,7 +23,9 @@ spec:
     metadata:
       {{- include "redis-hive.podMetadata" (dict "root" . "component" "data") | nindent 6 }}
     spec:
-      {{- $place := pick $values "nodeSelector" "tolerations" "affinity" }}
+      {{- $place := pick $values "nodeSelector" "tolerations" }}
+      {{- $affinity := include "redis-hive.affinity" (dict "root" . "affinity" $values.affinity "surges" (include "redis-hive.surge" .)) }}
+      {{- $_ := set $place "affinity" (fromYaml $affinity) }}
       {{- if and (eq $kind "Deployment") (gt (int $values.quorum) 1) }}
       {{- $_ := set $place "tolerations" (include "redis-hive.stay" . | fromYamlArray | concat $values.tolerations) }}
       {{- end }}

@@ -23,6 +23,7 @@ spec:
       {{- range $key := list "nodeSelector" "tolerations" "affinity" }}
       {{- $_ := set $place $key (default (get $values $key) (get $values.witness $key)) }}
       {{- end }}
+      {{- $_ := set $place "affinity" (include "redis-hive.affinity" (dict "root" . "affinity" $place.affinity) | fromYaml) }}
       {{- include "redis-hive.podSettings" (merge (dict "root" .) $place) | nindent 6 }}
       containers:
         {{- include "redis-hive.hive" (dict "root" . "component" "witness" "resources" $values.witness.resources) | nindent 8 }}

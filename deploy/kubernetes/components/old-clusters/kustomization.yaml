@@ -35,6 +35,11 @@ patches:
       - op: add
         path: /spec/template/spec/containers/1/lifecycle
         value: {preStop: {exec: {command: [/bin/sh, /etc/redis-hive/wait-for-hive.sh]}}}
+      # Another component may have removed the field, and only a field that exists can be removed.
+      - op: add
+        path: &keys /spec/template/spec/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution/0/podAffinityTerm/matchLabelKeys
+        value: []
+      - {op: remove, path: *keys}
   # What it says is the default; clusters before 1.27 do not know the field.
   - target:
       kind: PodDisruptionBudget

@@ -32,3 +32,8 @@ patches:
       - {op: add, path: /spec/serviceName, value: redis-hive-peers}
       - {op: add, path: /spec/podManagementPolicy, value: Parallel}
       - {op: add, path: /spec/updateStrategy, value: {type: RollingUpdate, rollingUpdate: {partition: 0}}}
+      # Another component may have removed the field, and only a field that exists can be removed.
+      - op: add
+        path: &keys /spec/template/spec/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution/0/podAffinityTerm/matchLabelKeys
+        value: []
+      - {op: remove, path: *keys}
