@@ -374,7 +374,7 @@ exporter:
     # -- Repository of the exporter's image
     repository: oliver006/redis_exporter
     # -- Tag of the exporter's image
-    tag: v1.74.0
+    tag: v1.86.0
     # -- Digest of the exporter's image, `sha256:...`. If it is set, the tag is ignored
     digest: ""
     # -- When the exporter's image is pulled: `Always`, `IfNotPresent` or `Never`

@@ -9,7 +9,7 @@ use crate::helm::{
     AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, chart_objects, cluster_chart_dir,
     helm_binaries, newest_helm, template,
 };
-use crate::objects::{as_slice, of_kind, parse_yaml, workloads};
+use crate::objects::{as_slice, containers, of_kind, parse_yaml, workloads};
 
 const VALUES: &str = "
 fullnameOverride: mine
@@ -158,4 +158,22 @@ fn the_pods_of_a_hive_and_its_witness_avoid_each_other() {
             assert_eq!(affinity["podAntiAffinity"], expected, "{values} in {kubernetes}");
         }
     }
+}
+
+#[test]
+fn the_exporter_shows_no_keys_unless_the_user_opens_that_path() {
+    let Some(helm) = newest_helm() else { return };
+    let name = "REDIS_EXPORTER_DISABLE_SCRAPE_ENDPOINT";
+    let assert_is = |objects: &[Value], expected: &str| {
+        let exporter = workloads(objects).flat_map(containers).find(|it| it["name"] == "exporter");
+        let env = as_slice(&exporter.expect("an exporter")["env"]).iter();
+        let found: Vec<_> = env.filter(|it| it["name"] == name).map(|it| &it["value"]).collect();
+        assert_eq!(found, [expected]);
+    };
+    for objects in releases() {
+        assert_is(&objects, "true");
+    }
+    let values =
+        format!("exporter: {{enabled: true, extraEnv: [{{name: {name}, value: 'false'}}]}}");
+    assert_is(&chart_objects(&helm, &values, KUBE_VERSION), "false");
 }

@@ -82,6 +82,11 @@ data:
   env:
     - name: REDIS_ADDR
       value: {{ include "redis-hive.exporterTarget" . }}
+    {{- if include "redis-hive.closesScrape" . }}
+    # Without a login, /scrape shows the keys that a request names, and their values.
+    - name: REDIS_EXPORTER_DISABLE_SCRAPE_ENDPOINT
+      value: "true"
+    {{- end }}
     {{- if .Values.tls.enabled }}
     # It is the Redis of this pod; the certificate names no loopback address.
     - name: REDIS_EXPORTER_SKIP_TLS_VERIFICATION
@@ -123,6 +128,24 @@ data:
     {{- end }}
     {{- include "redis-hive.tlsMount" . | nindent 4 }}
   {{- end }}
+{{- end -}}
+
+{{/* Empty if the user sets the variable, because server-side apply refuses a container that has it twice. */}}
+{{- define "redis-hive.closesScrape" -}}
+{{- if not (toJson .Values.exporter.extraEnv | contains (quote "REDIS_EXPORTER_DISABLE_SCRAPE_ENDPOINT")) }}true{{ end -}}
+{{- end -}}
+
+{{/* `--reuse-values` keeps the tag of an older chart. It is not replaced here, because a mirror may have no other. */}}
+{{- define "redis-hive.notes.exporter" -}}
+{{- $image := .Values.exporter.image -}}
+{{- $version := regexFind `[0-9]+\.[0-9]+\.[0-9]+` (toString $image.tag) -}}
+{{- if and .Values.exporter.enabled (include "redis-hive.closesScrape" .) (not $image.digest) (regexMatch `^1\.([0-7]?[0-9]|8[0-2])\.` $version) }}
+
+WARNING: redis_exporter {{ $version }} lets everybody who reaches port 9121 read keys and their values through its path /scrape.
+The chart can close that path from version 1.83 on. Repeat this upgrade with:
+
+  --set exporter.image.tag={{ (.Files.Get "files/defaults.yaml" | fromYaml).exporter.image.tag }}
+{{- end -}}
 {{- end -}}
 
 {{- define "redis-hive.exporterTarget" -}}

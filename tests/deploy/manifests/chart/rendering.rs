@@ -387,6 +387,8 @@ const NOTES_CASES: &[&str] = &[
     "{quorum: 2, persistence: {enabled: true}}",
     "exporter: {enabled: true}",
     "exporter: {enabled: true, passwordsKey: own}",
+    "exporter: {enabled: true, image: {tag: v1.74.0-alpine}}",
+    "exporter: {enabled: true, image: {tag: v1.83.0}}",
     "auth: {existingSecret: mine}",
     "auth: {enabled: false}",
     "networkPolicy: {enabled: false}",
