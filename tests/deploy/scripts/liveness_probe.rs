@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
+use hive_test_support::certificates::{CertFiles, CertificateAuthority};
 use hive_test_support::files::{TempDir, temp_dir, write_script};
 use hive_test_support::process::ChildGuard;
 use hive_test_support::redis_server::RedisServer;
@@ -12,7 +12,7 @@ use hive_test_support::wait;
 
 use super::path_with;
 use crate::kustomize;
-use crate::objects::{containers, workloads};
+use crate::objects::{containers, expect_str, workloads};
 
 /// How long the probe is watched while its server is frozen.
 const FREEZE_DURATION: Duration = Duration::from_secs(3);
@@ -24,13 +24,17 @@ struct LivenessProbe {
 }
 
 impl LivenessProbe {
-    fn new() -> Option<LivenessProbe> {
-        let base = &kustomize::overlay("base")?.objects;
-        let mut all = workloads(base).flat_map(containers);
+    fn new(overlay: &str) -> Option<LivenessProbe> {
+        let objects = &kustomize::overlay(overlay)?.objects;
+        let mut all = workloads(objects).flat_map(containers);
         let redis = all.find(|container| container["name"] == "redis").expect("a Redis");
         let args = redis["livenessProbe"]["exec"]["command"].as_array().expect("a command");
-        let command = args.iter().map(|arg| arg.as_str().expect("text").to_owned()).collect();
         let dir = temp_dir();
+        let certificates = dir.display().to_string();
+        let command = args
+            .iter()
+            .map(|arg| expect_str(arg).replace("/etc/redis-hive-tls", &certificates))
+            .collect();
         Some(LivenessProbe { command, dir })
     }
 
@@ -69,7 +73,7 @@ fn exits_successfully(mut probe: ChildGuard) -> bool {
 #[test]
 fn only_a_silent_server_fails_the_probe() {
     let Some(redis) = find_redis() else { return };
-    let Some(probe) = LivenessProbe::new() else { return };
+    let Some(probe) = LivenessProbe::new("base") else { return };
     let fenced = RedisServer::fenced(&redis);
     assert!(probe.succeeds(&fenced), "a replica without a master");
 
@@ -90,17 +94,32 @@ fn only_a_silent_server_fails_the_probe() {
     probe.assert_hangs_while_frozen(&busy);
 }
 
-/// The probe has no certificates, but a TLS server reacts to its plain text by closing.
 #[test]
 #[ignore = "a part of `tests/run all`"]
-fn a_server_with_tls_is_alive_too() {
+fn a_server_with_tls_is_alive_and_logs_no_error() {
     let Some(redis) = find_server("tls") else { return };
-    let Some(probe) = LivenessProbe::new() else { return };
+    let Some(probe) = LivenessProbe::new("overlays/tls") else { return };
     let authority = CertificateAuthority::new("alive");
-    for (name, text) in cert_file_contents(&authority.pem, &authority.identity(&[])) {
-        probe.dir.write(name, text);
-    }
-    let server = RedisServer::with_tls(&redis, &CertFiles::in_dir(&probe.dir).redis_flags(6379));
+    let identity = authority.identity(&[]);
+    let files = CertFiles {
+        ca: probe.dir.write("ca.crt", &authority.pem),
+        cert: probe.dir.write("tls.crt", &identity.cert),
+        key: probe.dir.write("tls.key", &identity.key),
+    };
+    let log = probe.dir.join("log");
+    let mut flags = files.redis_flags(6379);
+    flags.extend(["--logfile".to_owned(), log.display().to_string()]);
+    let server = RedisServer::with_tls(&redis, &flags);
+    let errors = || {
+        // The reply shows that Redis has dealt with the earlier connections.
+        server.info();
+        std::fs::read_to_string(&log).expect("a log").matches("Error accepting").count()
+    };
+    let before = errors();
     assert!(probe.succeeds(&server));
+    assert_eq!(errors(), before);
+    let Some(plain) = LivenessProbe::new("base") else { return };
+    assert!(plain.succeeds(&server));
+    wait::until("a probe without TLS is logged", || errors() > before);
     probe.assert_hangs_while_frozen(&server);
 }

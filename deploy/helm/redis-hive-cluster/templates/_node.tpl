@@ -56,15 +56,7 @@ spec:
       ports:
         - {name: tcp-redis, containerPort: 6379, protocol: TCP}
         - {name: tcp-bus, containerPort: {{ include "redis-hive-cluster.busPort" $root }}, protocol: TCP}
-      # Only a restart helps a Redis that has answered nothing for five minutes. An error is an answer, and so is the
-      # refusal of a closed Redis.
-      livenessProbe:
-        exec:
-          command: [/bin/sh, -c, "$(command -v redis-cli || command -v valkey-cli) ping; true"]
-        periodSeconds: 30
-        timeoutSeconds: 20
-        failureThreshold: 11
-        terminationGracePeriodSeconds: 5
+      {{- include "redis-hive.redisLiveness" $root | nindent 6 }}
       resources:
         {{- toYaml $values.redis.resources | nindent 8 }}
       {{- include "redis-hive.containerSecurity" $root | nindent 6 }}

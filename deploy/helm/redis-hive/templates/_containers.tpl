@@ -38,15 +38,7 @@
     periodSeconds: 1
     failureThreshold: {{ add .Values.terminationGracePeriodSeconds 60 }}
     terminationGracePeriodSeconds: 5
-  # The sidecar watches Redis, and only a restart helps one that hangs: it has not answered anything for five
-  # minutes. An error is an answer, and so is a closed connection: then this command ends in time.
-  livenessProbe:
-    exec:
-      command: [/bin/sh, -c, "$(command -v redis-cli || command -v valkey-cli) ping; true"]
-    periodSeconds: 30
-    timeoutSeconds: 20
-    failureThreshold: 11
-    terminationGracePeriodSeconds: 5
+  {{- include "redis-hive.redisLiveness" . | nindent 2 }}
   {{- if not $native }}
   lifecycle:
     preStop:

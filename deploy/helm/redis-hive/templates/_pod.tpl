@@ -143,6 +143,21 @@ securityContext:
   {{- mergeOverwrite $own .Values.containerSecurityContext | toYaml | nindent 2 }}
 {{- end -}}
 
+{{/* Redis logs an error for each failed TLS handshake, so the probe speaks TLS too. It sends no secret, and need not verify the
+server of its own container. Takes the root. */}}
+{{- define "redis-hive.redisLiveness" -}}
+{{- $tls := ternary "--tls --insecure --cert /etc/redis-hive-tls/tls.crt --key /etc/redis-hive-tls/tls.key " "" .Values.tls.enabled -}}
+# The sidecar watches Redis, and only a restart helps one that hangs: it has not answered anything for five
+# minutes. An error is an answer, and so is a closed or refused connection: then this command ends in time.
+livenessProbe:
+  exec:
+    command: [/bin/sh, -c, "$(command -v redis-cli || command -v valkey-cli) {{ $tls }}ping; true"]
+  periodSeconds: 30
+  timeoutSeconds: 20
+  failureThreshold: 11
+  terminationGracePeriodSeconds: 5
+{{- end -}}
+
 {{/* Image and pull policy of a container. Takes what redis-hive.image takes. */}}
 {{- define "redis-hive.imageLines" -}}
 image: {{ include "redis-hive.image" . | quote }}

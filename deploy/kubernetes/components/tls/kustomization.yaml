@@ -36,6 +36,12 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/volumeMounts/-
         value: {name: tls, mountPath: /etc/redis-hive-tls, readOnly: true}
+      # Redis logs an error for each failed TLS handshake, so the probe speaks TLS too.
+      - op: replace
+        path: /spec/template/spec/initContainers/0/livenessProbe/exec/command/2
+        value: >-
+          $(command -v redis-cli || command -v valkey-cli)
+          --tls --insecure --cert /etc/redis-hive-tls/tls.crt --key /etc/redis-hive-tls/tls.key ping; true
   # The settings above name files that a witness does not have.
   - target:
       kind: StatefulSet
