@@ -177,3 +177,34 @@ fn the_exporter_shows_no_keys_unless_the_user_opens_that_path() {
         format!("exporter: {{enabled: true, extraEnv: [{{name: {name}, value: 'false'}}]}}");
     assert_is(&chart_objects(&helm, &values, KUBE_VERSION), "false");
 }
+
+/// The scenario `network-policies` of tests/kubernetes enforces the rules.
+#[test]
+fn every_pod_has_its_egress_by_the_time_it_starts() {
+    let hook = |it: &Value| it["metadata"]["annotations"]["helm.sh/hook"].clone();
+    for objects in releases() {
+        for pod in pods(&objects) {
+            let labels = &pod["metadata"]["labels"];
+            let policies = of_kind(&objects, "NetworkPolicy").filter(|policy| {
+                let selector = policy["spec"]["podSelector"]["matchLabels"].as_object();
+                selector.expect("labels").iter().all(|(key, value)| labels[key] == *value)
+                    && policy["spec"]["egress"][0]["to"].is_array()
+            });
+            let hooks: Vec<_> = policies.map(hook).collect();
+            assert!(hooks.contains(&Value::Null), "no ordinary policy selects {labels}");
+            assert!(hook(pod) == "test" || hooks.contains(&hook(pod)), "{}", pod["metadata"]);
+        }
+    }
+}
+
+#[test]
+fn helm_test_may_follow_redirects_to_the_external_ports() {
+    let Some(helm) = newest_helm() else { return };
+    let values = "{fullnameOverride: mine, external: {enabled: true, hostname: a.example.com, \
+                  firstPort: 30000, loadBalancerSourceRanges: [10.0.0.0/8]}}";
+    let objects =
+        parse(template(&helm, &cluster_chart_dir(), &["--kube-version", KUBE_VERSION], values));
+    let policy = objects.iter().find(|it| it["metadata"]["name"] == "mine-test-egress");
+    let rule = json!({"ports": [{"protocol": "TCP", "port": 30000, "endPort": 30021}]});
+    assert!(as_slice(&policy.expect("a policy")["spec"]["egress"]).contains(&rule));
+}

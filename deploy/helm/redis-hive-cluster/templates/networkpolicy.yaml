@@ -52,16 +52,28 @@ spec:
     - to: [{{ toJson $own }}]
       ports:
         {{- include "redis-hive.tcp" $nodePorts | nindent 8 }}
-    # DNS, wherever it is.
-    - ports:
-        {{- range list 53 5353 }}
-        - {protocol: UDP, port: {{ . }}}
-        - {protocol: TCP, port: {{ . }}}
-        {{- end }}
+    {{- include "redis-hive.dnsEgress" . | nindent 4 }}
     {{- if .Values.backup.objectStorage.restoreFrom }}
     {{- include "redis-hive.bucketEgress" . | nindent 4 }}
     {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+---
+{{ include "redis-hive.checkPolicy" (dict "root" .) }}
+{{- if .Values.test.enabled }}
+{{- $test := dict "root" . "suffix" "-test-egress" "pods" (include "redis-hive.testLabels" .) "ports" (list 6379) }}
+{{- if .Values.external.enabled }}
+{{- /* The test follows redirects to the load balancers, whose addresses the chart does not know. */}}
+{{- $ports := dict "protocol" "TCP" "port" (int .Values.external.firstPort | default 6379) }}
+{{- if .Values.external.firstPort }}{{ $_ := set $ports "endPort" (include "redis-hive-cluster.lastPort" . | int) }}{{ end }}
+{{- $_ := set $test "egress" (dict "ports" (list $ports) | list | toYaml) }}
+{{- end }}
+---
+{{ include "redis-hive.jobPolicy" $test }}
+{{- end }}
+{{- if .Values.backup.schedule }}
+---
+{{ include "redis-hive.jobPolicy" (dict "root" . "suffix" "-backup-egress" "pods" (include "redis-hive-cluster.backupLabels" .) "ports" (list 6379 6391)) }}
+{{- end }}
 {{- end }}

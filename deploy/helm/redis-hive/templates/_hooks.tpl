@@ -25,12 +25,16 @@ spec:
   {{- $spec | nindent 2 }}
 {{- end -}}
 
-{{/* The pod that checks an upgrade or a rollback. Takes a dict: root, action, spec. */}}
+{{/* The pod that checks an upgrade or a rollback, and its NetworkPolicy. Takes a dict: root, action, spec. */}}
 {{- define "redis-hive.checkPod" -}}
 {{- /* The proxy of a service mesh may never end, and Helm would wait for it. */ -}}
 {{- $annotations := dict "helm.sh/hook" (print "pre-" .action) "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled" -}}
 {{- $labels := include "redis-hive.upgradeCheckLabels" .root -}}
 {{- include "redis-hive.hookPod" (dict "root" .root "suffix" (printf "-%s-check" .action) "labels" $labels "annotations" $annotations "spec" .spec) -}}
+{{- if .root.Values.networkPolicy.enabled }}
+---
+{{ include "redis-hive.checkPolicy" . }}
+{{- end -}}
 {{- end -}}
 
 {{/* The objects of `helm test`. Takes a dict: root, and env, the variables that tell test.sh where to write and read. */}}

@@ -93,12 +93,7 @@ spec:
               {{- include "redis-hive.selectorLabels" . | nindent 14 }}
       ports:
         {{- include "redis-hive.tcp" (list 6379 6390 6391) | nindent 8 }}
-    # DNS, wherever it is: NodeLocal DNSCache listens on an address of the node, OpenShift on 5353.
-    - ports:
-        - {protocol: UDP, port: 53}
-        - {protocol: TCP, port: 53}
-        - {protocol: UDP, port: 5353}
-        - {protocol: TCP, port: 5353}
+    {{- include "redis-hive.dnsEgress" . | nindent 4 }}
     {{- with .Values.sites.peers }}
     - to:
         {{- include "redis-hive.hosts" . | nindent 8 }}
@@ -111,4 +106,12 @@ spec:
     {{- with $policy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- if or .Values.upgradeCheck.enabled (include "redis-hive.checksRollback" .) }}
+---
+{{ include "redis-hive.checkPolicy" (dict "root" .) }}
+{{- end }}
+{{- if .Values.test.enabled }}
+---
+{{ include "redis-hive.jobPolicy" (dict "root" . "suffix" "-test-egress" "pods" (include "redis-hive.testLabels" .) "ports" (list 6379 6380 6381)) }}
+{{- end }}
 {{- end }}

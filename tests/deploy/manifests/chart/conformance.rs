@@ -129,6 +129,9 @@ const EXPECTED_VIOLATIONS: &[&str] = &[
     "Service redis-hive-cache-read: /spec/type is \"NodePort\"",
     // `networkPolicy.extraEgress` has no ports, and `networkPolicy.metrics` is empty.
     "NetworkPolicy redis-hive-cache: /spec/egress is",
+    "NetworkPolicy redis-hive-cache-check-egress: /spec/egress is",
+    "NetworkPolicy redis-hive-cache-test-egress: /spec/egress is",
+    "NetworkPolicy redis-hive-cache-upgrade-check: /spec/egress is",
     "nobody may reach port 9121",
     // `maxmemory` is 60 % of the limit, and the rule allows 50 %.
     "/resources/limits/memory is Some(2000000000) for 1200000000 bytes",

@@ -225,7 +225,13 @@ const NODE_PORTS: [u64; 3] = [6379, 6390, 6391];
 /// A policy rule that opens the peer port is meant for nodes, so it must open all [`NODE_PORTS`].
 fn blocked_node_ports(objects: &[Value]) -> Vec<String> {
     let mut found = Vec::new();
-    for policy in of_kind(objects, "NetworkPolicy") {
+    // The policies of hooks and jobs select no node.
+    let selects_nodes = |policy: &&Value| {
+        let name = &policy["spec"]["podSelector"]["matchLabels"]["app.kubernetes.io/name"];
+        workloads(objects)
+            .any(|it| it["spec"]["selector"]["matchLabels"]["app.kubernetes.io/name"] == *name)
+    };
+    for policy in of_kind(objects, "NetworkPolicy").filter(selects_nodes) {
         for direction in ["ingress", "egress"] {
             let rules = as_slice(&policy["spec"][direction]).iter();
             let opens = |rule: &Value, port: u64| ports(rule).iter().any(|it| it["port"] == port);
