@@ -27,7 +27,10 @@ fn run_test_script(server: &RedisServer, password_file: &str) -> Option<Output> 
     let file = dir.write("password", password_file);
     let addr = format!("{}:{}", server.addr.ip, server.addr.port);
     let mut script = Command::new("/bin/sh");
-    script.arg(chart_dir().join("files/test.sh")).env("TRIES", "1").env("PASSWORD_FILE", &file);
+    script
+        .arg(chart_dir().join("files/test.sh"))
+        .env("RETRY_SECONDS", "0")
+        .env("PASSWORD_FILE", &file);
     let output = script.env("WRITE_AT", &addr).env("READ_AT", &addr).output().expect("a shell");
     Some(output)
 }
@@ -61,6 +64,15 @@ fn the_script_fails_with_the_error_of_redis() {
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && printed.contains(expected), "{printed}");
     }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn the_script_gives_up_on_a_server_that_never_answers() {
+    let Some(server) = start_server(&[]) else { return };
+    server.freeze();
+    let Some(output) = run_test_script(&server, PASSWORD) else { return };
+    assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]
@@ -105,6 +117,6 @@ fn the_script_follows_redirects_and_fails_if_one_shard_is_down() {
     let output = combined_output(&run_command(&mut script, b""));
     assert_text("helm_test_of_a_cluster", output);
     cluster.nodes[1].kill(NodePart::Both);
-    let output = run_command(script.env("TRIES", "1"), b"");
+    let output = run_command(script.env("RETRY_SECONDS", "0"), b"");
     assert!(!output.status.success(), "{}", combined_output(&output));
 }

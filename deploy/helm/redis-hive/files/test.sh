@@ -6,7 +6,7 @@
 # PASSWORD_FILE      its first line is the password; empty: none is asked for
 # TLS_DIR            where ca.crt, tls.crt and tls.key are; empty: no TLS
 # TLS_NAME           the name in the certificates
-# TRIES              how often, once a second, each of the two is tried
+# RETRY_SECONDS      for how long each command is repeated (30)
 set -eu
 # As the first process of a container, a shell ignores these signals unless it has a trap.
 trap 'exit 1' TERM INT
@@ -29,13 +29,15 @@ if [ -n "${TLS_DIR-}" ]; then
     set -- --tls --sni "$TLS_NAME" --cacert "$TLS_DIR/ca.crt" --cert "$TLS_DIR/tls.crt" --key "$TLS_DIR/tls.key"
 fi
 
-# Until a command is answered so.
+# Until a command is answered so. A network plugin may reject a new pod for its first seconds, or drop its packets.
 expect() { # ANSWER ADDRESS WORDS...
     answer=$1 address=$2
     shift 2
-    for _ in $(seq "${TRIES-30}"); do
-        given=$("$cli" -h "${address%:*}" -p "${address##*:}" "$@" 2>&1) || true
+    deadline=$(($(date +%s) + ${RETRY_SECONDS-30}))
+    while :; do
+        given=$(timeout 10 "$cli" -h "${address%:*}" -p "${address##*:}" "$@" 2>&1) || true
         [ "$given" != "$answer" ] || return 0
+        [ "$(date +%s)" -lt "$deadline" ] || break
         sleep 1
     done
     echo "$address answers '$given' instead of '$answer'" >&2
