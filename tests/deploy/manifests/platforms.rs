@@ -2,14 +2,16 @@
 
 use std::path::PathBuf;
 
+use hive_test_support::markdown::code_blocks;
 use serde_json::{Value, json};
 
 use super::api_server::{existing_object, render_chart_beside};
+use crate::checkout::read_file;
 use crate::helm::{
     AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, chart_dir, chart_objects, cluster_chart_dir,
     helm_binaries, newest_helm, template,
 };
-use crate::objects::{as_slice, containers, of_kind, parse_yaml, workloads};
+use crate::objects::{as_slice, containers, expect_str, of_kind, parse_yaml, workloads};
 
 const VALUES: &str = "
 fullnameOverride: mine
@@ -207,4 +209,28 @@ fn helm_test_may_follow_redirects_to_the_external_ports() {
     let policy = objects.iter().find(|it| it["metadata"]["name"] == "mine-test-egress");
     let rule = json!({"ports": [{"protocol": "TCP", "port": 30000, "endPort": 30021}]});
     assert!(as_slice(&policy.expect("a policy")["spec"]["egress"]).contains(&rule));
+}
+
+/// One `emptyDir` on disk that the annotation lacks makes the autoscaler keep the machine.
+#[test]
+fn the_documented_annotation_for_the_autoscaler_names_every_local_volume() {
+    let Some(helm) = newest_helm() else { return };
+    let key = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+    let page = read_file("docs/operate/maintenance.md");
+    let block = code_blocks(&page).into_iter().find(|it| it.text.contains(key));
+    let values = block.expect("the example").text + VALUES;
+    // A cluster only restores onto volumes.
+    for (chart, has_volumes) in [(chart_dir(), false), (cluster_chart_dir(), true)] {
+        let args =
+            ["--kube-version", KUBE_VERSION, &format!("--set=persistence.enabled={has_volumes}")];
+        let objects = parse(template(&helm, &chart, &args, &values));
+        let pod = pods(&objects).next().expect("a pod");
+        let on_disk = as_slice(&pod["spec"]["volumes"])
+            .iter()
+            .filter(|it| it["emptyDir"].is_object() && it["emptyDir"]["medium"] != "Memory");
+        let listed = expect_str(&pod["metadata"]["annotations"][key]);
+        for volume in on_disk {
+            assert!(listed.split(',').any(|name| volume["name"] == name), "{volume}");
+        }
+    }
 }
