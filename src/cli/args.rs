@@ -15,6 +15,7 @@ use hive_election::MAX_PAUSE;
 
 use super::cluster::{self, ClusterArgs};
 use super::config_inputs;
+use super::object_storage::{self, ObjectStorageCommand};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -140,6 +141,9 @@ pub enum Command {
     /// Print the manual page of the program or of a command
     #[command(after_help = MAN_HELP)]
     Man(ManArgs),
+    /// Steps of the Helm charts' script for backups in a bucket
+    #[command(subcommand, hide = true, after_help = object_storage::HELP)]
+    ObjectStorage(ObjectStorageCommand),
 }
 
 impl Command {
@@ -318,6 +322,18 @@ pub struct BackupArgs {
     /// The node that receives the request.
     #[command(flatten)]
     pub hive: AskArgs,
+    #[command(flatten)]
+    pub retry: RetryArgs,
+}
+
+/// How long a backup waits for the sidecars.
+#[derive(Args, Clone, Debug)]
+pub struct RetryArgs {
+    /// Keep trying for this long if the sidecars cannot be reached. Some network plugins refuse the
+    /// connections of a new pod for its first seconds
+    #[arg(long, env = "HIVE_RETRY_FOR", value_name = "TIME", default_value = "0s")]
+    #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 30s"))]
+    pub retry_for: Duration,
 }
 
 /// Arguments of `restore`.

@@ -6,10 +6,11 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use hive_cluster::backup::{SHARD_PATH, SOURCES_PATH};
+use hive_cluster::status::ClusterStatus;
 use hive_http::client::{Download, fetch};
 use hive_redis::rdb::{RdbValidator, RdbWriter};
 use secrecy::SecretString;
@@ -36,8 +37,9 @@ const MAX_ERROR_BODY_BYTES: usize = 16 << 10;
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.hive)?;
     let addr = &args.hive.http;
+    let retry_for = args.retry.retry_for;
     if args.file.is_dir()
-        && let Some(cluster) = node_api::fetch_cluster_status(addr).await
+        && let Some(cluster) = find_cluster(addr, retry_for).await
     {
         return print_backup(
             back_up_cluster(&cluster.name, addr, secret.as_ref(), &args.file).await,
@@ -57,7 +59,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let result = tokio::select! { biased;
         // Dropping the transfer deletes the unfinished file.
         () = wait_for_stop_signal(), if is_file => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
-        result = download_backup(addr, "/backup?fresh", secret.as_ref(), output, &mut progress) => result,
+        result = download_backup(addr, "/backup?fresh", secret.as_ref(), retry_for, output, &mut progress) => result,
     };
     progress.clear();
     let size = result?;
@@ -69,6 +71,16 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
         ));
     }
     Ok(())
+}
+
+async fn find_cluster(addr: &str, retry_for: Duration) -> Option<ClusterStatus> {
+    let started = Instant::now();
+    loop {
+        match node_api::fetch_cluster_status(addr).await {
+            None if started.elapsed() < retry_for => sleep(RETRY_INTERVAL).await,
+            status => return status,
+        }
+    }
 }
 
 /// Receives the files of all shards through the node at `addr`.
@@ -91,7 +103,8 @@ async fn back_up_cluster(
         let output = BackupOutput::open(&file).map_err(|error| error.to_string())?;
         let (path, mut progress) =
             (format!("{SHARD_PATH}?number={shard}"), ProgressReporter::new());
-        let size = download_backup(addr, &path, secret, output, &mut progress).await;
+        let size =
+            download_backup(addr, &path, secret, Duration::ZERO, output, &mut progress).await;
         progress.clear();
         size.map_err(|(_, reason)| reason)
     };
@@ -114,11 +127,12 @@ async fn download_backup(
     addr: &str,
     path: &str,
     secret: Option<&SecretString>,
+    retry_for: Duration,
     mut output: BackupOutput,
     progress: &mut ProgressReporter,
 ) -> Result<u64, CommandError> {
     let addr = node_api::normalize_addr(addr);
-    let mut download = request_backup(&addr, path, secret, progress).await?;
+    let mut download = request_backup(&addr, path, secret, retry_for, progress).await?;
     if let Some(note) = &download.note {
         progress.clear();
         print_error(&sanitize(note));
@@ -142,16 +156,23 @@ async fn download_backup(
     output.finish().map_err(|error| to_failure(format!("the copy is not complete: {error}")))
 }
 
-/// Requests a backup, and retries while the node is busy.
+/// Requests a backup, and retries while the node is busy, or for `retry_for` while it cannot be
+/// reached.
 async fn request_backup(
     addr: &str,
     path: &str,
     secret: Option<&SecretString>,
+    retry_for: Duration,
     progress: &mut ProgressReporter,
 ) -> Result<Download, CommandError> {
     loop {
         let opened = Download::start(addr, path, secret);
         let opened = node_api::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
+        if let Some(reason) = opened.as_ref().err().filter(|_| progress.elapsed() < retry_for) {
+            progress.show_step(reason);
+            sleep(RETRY_INTERVAL).await;
+            continue;
+        }
         let download = opened.map_err(node_api::node_unavailable)?;
         let code = download.code;
         if code == 200 {

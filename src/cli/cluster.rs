@@ -15,14 +15,16 @@ use hive_cluster::{ClusterSettings, MAX_SHARDS, NodeSettings, read_shards_file};
 use hive_config::{Checked, Config, Flags, Outside, parse_duration};
 use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_redis::client::{AccessSettings, PasswordSource};
+use hive_redis::rdb::{Retention, SPARED_NOTE};
 
+use super::args::RetryArgs;
 use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
 use super::node_api::{self, Unanswered};
-use super::terminal::{print_line, sanitize};
+use super::terminal::{print_error, print_line, sanitize};
 use super::{init_logging, run_service};
 
 /// The flags that `cluster` shares with `run`. A second text that is not empty replaces the help.
-const SHARED_FLAGS: [(&str, &str); 25] = [
+const SHARED_FLAGS: [(&str, &str); 27] = [
     ("service", ""),
     (
         "peer",
@@ -65,6 +67,11 @@ const SHARED_FLAGS: [(&str, &str); 25] = [
     (
         "machine-name",
         "Name of the Kubernetes node or host, used to spread the masters over different hosts",
+    ),
+    ("backup-keep-largest", ""),
+    (
+        "expected-backup",
+        "Name of the backup in REDIS_RESTORE_FROM of start-redis.sh. `status` then says whether it was loaded",
     ),
     ("log-format", ""),
     ("log-level", ""),
@@ -151,6 +158,8 @@ enum ClusterCommand {
         /// backup is written
         #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
         keep: Option<u16>,
+        #[command(flatten)]
+        retry: RetryArgs,
     },
     /// Check that the shards you are about to remove have no hash slots, and will not get any. If
     /// no sidecar answers, the command succeeds without checking
@@ -210,9 +219,16 @@ pub(super) async fn run(
             run_service(hive_cluster::run(settings), log).await
         }
         Some(ClusterCommand::Check) => check(node, flags, outside, false).await,
-        Some(ClusterCommand::Backup { dir, keep }) => {
-            let (settings, _) = cluster_settings(flags, outside).map_err(usage_error)?;
-            print_backup(hive_cluster::backup::run(&settings, dir, keep.map(usize::from)).await)
+        Some(ClusterCommand::Backup { dir, keep, retry }) => {
+            let (settings, checked) = cluster_settings(flags, outside).map_err(usage_error)?;
+            let keep_largest = checked.config.backup_keep_largest;
+            let retention = keep.map(|keep| Retention { keep: keep.into(), keep_largest });
+            let written =
+                hive_cluster::backup::run(&settings, dir, retention, retry.retry_for).await;
+            if let Ok((_, Some(spared))) = &written {
+                print_error(&format!("{} {SPARED_NOTE}", spared.display()));
+            }
+            print_backup(written.map(|(path, _)| path))
         }
         Some(ClusterCommand::CheckDrained { staying, http, before_rollout }) => {
             check_drained(http, *staying, before_rollout.then_some(node.nodes_per_shard)).await

@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn every_command_has_a_page_with_its_examples() {
         let cli = Cli::command();
-        let names = cli.get_subcommands().map(clap::Command::get_name);
+        let names =
+            cli.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name);
         for name in names.map(Some).chain([None]) {
             let page = render_man_page(name).expect("a page");
             let page = String::from_utf8(page).expect("text");

@@ -18,6 +18,7 @@ mod import;
 mod log;
 mod man_and_completions;
 mod node_api;
+mod object_storage;
 mod pause;
 mod restore;
 mod start_without;
@@ -154,6 +155,9 @@ async fn execute(
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Import(args) => import::run(args).await,
+        Command::ObjectStorage(command) => {
+            object_storage::run(command).await.map_err(|error| (EXIT_FAILED, format!("{error:#}")))
+        }
         Command::Man(args) => man_and_completions::print_man_page(&args),
         Command::Completions(args) => {
             man_and_completions::print_completions(&args);

@@ -11,7 +11,7 @@ use hive_http::response::{HttpResponse, download_response, json_response, refusa
 use hive_http::server::HttpContext;
 use hive_redis::FILE_FINISH_TIMEOUT;
 use hive_redis::client::Connector;
-use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX, into_stream, receive_rdb};
+use hive_redis::rdb::{RdbChunk, RdbWriter, Retention, TEMP_SUFFIX, into_stream, receive_rdb};
 use hive_status::{format_compact_utc, parse_compact_utc};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,9 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 /// fork for its own file.
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Writes a backup below `dir` with files from the servers, and returns its directory. Then deletes
-/// the oldest backups of this cluster there, until `keep` are left.
+/// Writes a backup below `dir` with files from the servers, and then deletes the old backups of
+/// this cluster there. Returns the directory of the new backup, and that of a spared one. It first
+/// waits up to `retry_for` for the sidecars.
 ///
 /// # Errors
 ///
@@ -44,19 +45,19 @@ const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(
     settings: &ClusterSettings,
     dir: &Path,
-    keep: Option<usize>,
-) -> anyhow::Result<PathBuf> {
+    retention: Option<Retention>,
+    retry_for: Duration,
+) -> anyhow::Result<(PathBuf, Option<PathBuf>)> {
     let access = settings.read_access().map_err(|error| anyhow!(error))?;
     let receive = async |_, ip, path| {
         let connector = connector(SocketAddr::new(ip, settings.redis_port), &access);
         receive_file(connector, path).await
     };
     let (name, client) = (settings.name.as_str(), &ReportClient::new(settings));
-    let path = write(name, dir, async || wait_for_sources(settings, client).await, receive).await?;
-    if let Some(keep) = keep {
-        prune(dir, &prefix(name), keep, &path).context("cannot delete an old backup")?;
-    }
-    Ok(path)
+    let sources = async || wait_for_sources(settings, client, retry_for.max(SOURCES_TIMEOUT)).await;
+    let path = write(name, dir, sources, receive).await?;
+    let spared = retention.map_or(Ok(None), |it| prune(dir, &prefix(name), it, &path));
+    Ok((path, spared.context("cannot delete an old backup")?))
 }
 
 fn prefix(cluster: &str) -> String {
@@ -117,7 +118,7 @@ pub(crate) async fn serve(
 ) -> anyhow::Result<HttpResponse> {
     let (_waiting, deadline) =
         (context.mark_waiting(), tokio::time::Instant::now() + FIRST_BYTE_TIMEOUT);
-    let sources = wait_for_sources(settings, client).await?;
+    let sources = wait_for_sources(settings, client, SOURCES_TIMEOUT).await?;
     let Some(shard) = shard else { return Ok(json_response(StatusCode::OK, &sources)) };
     let source = shard.parse().ok().and_then(|shard: usize| sources.get(shard));
     let addr = (source.context("there is no such shard")?.ip, settings.redis_port).into();
@@ -139,11 +140,12 @@ pub(crate) async fn serve(
 async fn wait_for_sources(
     settings: &ClusterSettings,
     client: &ReportClient,
+    limit: Duration,
 ) -> anyhow::Result<Vec<Source>> {
     let started = Instant::now();
     loop {
         match find_sources(settings, client).await {
-            Err(_) if started.elapsed() < SOURCES_TIMEOUT => tokio::time::sleep(TURN).await,
+            Err(_) if started.elapsed() < limit => tokio::time::sleep(TURN).await,
             result => return result,
         }
     }
@@ -209,8 +211,13 @@ async fn receive_file(connector: Connector, path: PathBuf) -> Result<u64, String
 }
 
 /// Deletes the oldest backups, and older drafts that a killed command has left. `new` stays even if
-/// the clock has gone back.
-fn prune(dir: &Path, prefix: &str, keep: usize, new: &Path) -> io::Result<()> {
+/// the clock has gone back. Returns the backup that is spared.
+fn prune(
+    dir: &Path,
+    prefix: &str,
+    retention: Retention,
+    new: &Path,
+) -> io::Result<Option<PathBuf>> {
     let mut backups = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -227,5 +234,16 @@ fn prune(dir: &Path, prefix: &str, keep: usize, new: &Path) -> io::Result<()> {
         }
     }
     backups.sort();
-    backups.iter().rev().skip(keep.saturating_sub(1)).try_for_each(fs::remove_dir_all)
+    backups.push(new.to_owned());
+    let sizes = backups.iter().map(|backup| Ok((backup, file_sizes(backup)?)));
+    let (expired, spared) = retention.select(sizes.collect::<io::Result<_>>()?);
+    expired.into_iter().try_for_each(fs::remove_dir_all)?;
+    Ok(spared.cloned())
+}
+
+fn file_sizes(backup: &Path) -> io::Result<Vec<u64>> {
+    let mut files: Vec<PathBuf> = fs::read_dir(backup)?.flatten().map(|it| it.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|it| it == "rdb"));
+    files.sort();
+    files.iter().map(|file| Ok(file.metadata()?.len())).collect()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hive_status::Diagnosis;
 use hive_status::advice::{Installation, KnownNode};
-use hive_status::data_set::DataSetStatus;
+use hive_status::data_set::{DataSetStatus, RestoreStatus};
 use hive_status::node_names::NodeNames;
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,9 @@ pub struct ClusterStatus {
     pub shards: Vec<ShardStatus>,
     #[serde(default)]
     pub data_set: DataSetStatus,
+    /// `None` without `--expected-backup`.
+    #[serde(default)]
+    pub restore: Option<RestoreStatus>,
     pub problems: Vec<String>,
     /// Risks and past losses. They leave the cluster healthy.
     #[serde(default)]
@@ -207,10 +210,13 @@ impl ClusterStatus {
             misplaced_slots: misplaced.iter().collect::<Slots>().len(),
             shards: numbers.into_iter().map(shard_status).collect(),
             data_set: crate::data_set::of_cluster(&reports),
+            restore: None,
             problems: Vec::new(),
             warnings: Vec::new(),
             diagnosis: Vec::new(),
         };
+        let data = status.has_all_slots().then_some(&status.data_set);
+        status.restore = installation.expected_backup.as_ref().map(|it| it.status(data, false));
         let findings = Findings { status: &status, me, nodes_per_shard, reports: &reports, survey };
         if local.is_without_dns && reports.len() == 1 {
             // The other nodes may be healthy, so nothing is claimed about them.
@@ -343,6 +349,11 @@ impl ClusterStatus {
         self.writable_slots == SLOT_COUNT && self.problems.is_empty()
     }
 
+    /// While a cluster is being restored, some slots have no owner until every shard has loaded its file.
+    pub fn has_all_slots(&self) -> bool {
+        self.shards.iter().map(|it| usize::from(it.slots)).sum::<usize>() >= usize::from(SLOT_COUNT)
+    }
+
     /// Whether all slots take writes.
     pub fn headline(&self) -> String {
         match SLOT_COUNT.saturating_sub(self.writable_slots) {
@@ -375,6 +386,7 @@ impl ClusterStatus {
             .into_iter()
             .chain(table)
             .chain(data)
+            .chain(self.restore.iter().map(|restore| restore.text.clone()))
             .chain(changes)
             .chain(self.notes())
             .collect()
@@ -456,6 +468,7 @@ mod tests {
             let nodes = states.iter().enumerate().map(node).collect();
             let status = ClusterStatus {
                 data_set: DataSetStatus::default(),
+                restore: None,
                 name: "shop".into(),
                 wanted_shards: 1,
                 writable_slots: 0,

@@ -255,11 +255,22 @@ pub struct Flags {
     #[arg(long, env = "HIVE_BACKUP_KEEP", value_name = "N", default_value = "28")]
     pub backup_keep: String,
 
+    /// If the data shrinks to less than half, as after FLUSHALL, keep the largest earlier backup in
+    /// addition to the newest ones
+    #[arg(long, env = "HIVE_BACKUP_KEEP_LARGEST", value_name = "on|off", default_value = "on")]
+    pub backup_keep_largest: String,
+
     /// Directory with backups to start from when every Redis of the hive is empty. The hive loads
     /// the newest backup that any sidecar finds in this directory or, if there is none, another RDB
     /// file in it
     #[arg(long, env = "HIVE_RESTORE_FROM", value_name = "DIR")]
     pub restore_from: Option<String>,
+
+    /// Name of a backup that is downloaded into --restore-from before the sidecar starts. `status`
+    /// then says whether it was loaded, and a hive that finds no backup waits instead of starting
+    /// empty
+    #[arg(long, env = "HIVE_EXPECTED_BACKUP", value_name = "NAME")]
+    pub expected_backup: Option<String>,
 
     /// Whether the data is kept on disk. With `aof`, the hive restarts from the append-only files
     /// after all servers have stopped. That requires --members, and Redis 7.0 or newer or Valkey

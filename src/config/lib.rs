@@ -127,6 +127,10 @@ pub struct Config {
     /// The directory with backups from which an empty hive loads its first data; `None`: the hive
     /// starts empty.
     pub restore_from: Option<PathBuf>,
+    /// The name of the backup with which the data is meant to begin.
+    pub expected_backup: Option<String>,
+    /// Whether pruning spares the largest backup from before a collapse of the data.
+    pub backup_keep_largest: bool,
     /// `--data-dir` with `--persistence aof`; `None` if the data is only in memory, and for a witness.
     pub data_dir: Option<PathBuf>,
     /// Whether a quorum of volumes is never enough.
@@ -242,6 +246,14 @@ impl Config {
             sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
             rescue: parse_rescue(&mut reader, flags, outside),
             restore_from: parse_restore_from(&mut reader, flags),
+            expected_backup: reader
+                .optional("--expected-backup", flags.expected_backup.as_ref())
+                .map(str::to_owned),
+            backup_keep_largest: reader.is_first_choice(
+                "--backup-keep-largest",
+                &flags.backup_keep_largest,
+                ["on", "off"],
+            ),
             wait_for_all_volumes: reader
                 .boolean("--wait-for-all-volumes", flags.wait_for_all_volumes.as_ref()),
             data_dir: parse_data_dir(&mut reader, flags).filter(|_| !witness),

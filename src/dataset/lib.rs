@@ -144,6 +144,7 @@ impl DatasetServices {
                 // This store is only read, so the node's name and the retention do not matter.
                 store: BackupStore::new(dir.clone(), hive_name, "", 1),
                 source: dir,
+                expected_backup: config.expected_backup.clone(),
                 found: Default::default(),
                 http_port: config.http_port,
                 status: services.initial_restore.clone(),

@@ -13,7 +13,7 @@ use hive_election::{
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
 use hive_status::advice::{Installation, KnownNode, Platform};
-use hive_status::data_set::DataSetStatus;
+use hive_status::data_set::{DataSetStatus, ExpectedBackup};
 use hive_status::hive_problems::is_stopping;
 use hive_status::node_names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, DiagnosedProblem, sort_by_cause, take_warnings};
@@ -132,6 +132,7 @@ impl StatusBuilder {
             stop: None,
             expected_replicas: 0,
             data_set: DataSetStatus::default(),
+            restore: None,
             redis: RedisStatus { addr: self.redis, ..RedisStatus::default() },
             peers: Vec::new(),
             missing: Vec::new(),
@@ -251,6 +252,15 @@ impl StatusBuilder {
             ..self.initial_status()
         };
         status.mode = status.find_mode();
+        status.restore = self.installation.expected_backup.as_ref().map(|expected| {
+            // The directory is searched only while the hive is empty.
+            let is_empty = status.restore_from.as_ref().is_some_and(|search| search.known);
+            let history = view.history.filter(|_| !is_empty);
+            expected.status(
+                history.and(Some(&status.data_set)),
+                history.is_some_and(|it| it.restores > 0),
+            )
+        });
         self.track_outages(&mut status);
         self.problem_log
             .update(&[&status.diagnosis[..], &status.warnings].concat(), Instant::now());
@@ -327,6 +337,10 @@ pub(crate) fn installation(config: &Config, ip: Option<IpAddr>) -> Installation 
         hive: String::new(),
         backup_dir: config.backup.as_ref().map(|backup| backup.dir.clone()),
         rescue_dir: on_volume.or(config.rescue.as_ref().map(|rescue| rescue.dir.clone())),
+        expected_backup: config
+            .expected_backup
+            .clone()
+            .map(|name| ExpectedBackup { name, since: timestamp_now() }),
         tls_options: tls_options.unwrap_or_default(),
     }
 }

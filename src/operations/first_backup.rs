@@ -135,7 +135,9 @@ async fn start_hive(
         (FirstData::Disk(chosen), _) => format!("{} has data from its disk", chosen.ip),
         (FirstData::Backup { node, .. }, _) => format!("{} has the newest backup", node.ip),
         (FirstData::Damaged(node), _) => format!("{} only has damaged backups", node.ip),
-        (FirstData::OtherHive(node), _) => format!("{} only has backups of another hive", node.ip),
+        (FirstData::OtherHive(node), _) => {
+            format!("{} only has backups of another hive, or lacks its download", node.ip)
+        }
         (FirstData::BackupGone, _) => String::from("a node had a backup, and none has one now"),
     };
     Err(conflict(reason))

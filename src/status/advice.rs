@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::data_set::ExpectedBackup;
 use crate::node_names::NodeNames;
 use crate::problem::{Code, DiagnosedProblem, Diagnosis, Problem};
 
@@ -102,6 +103,7 @@ pub struct Installation {
     /// Where the sidecars write backups, and where they keep data that a full sync replaces.
     pub backup_dir: Option<PathBuf>,
     pub rescue_dir: Option<PathBuf>,
+    pub expected_backup: Option<ExpectedBackup>,
 }
 
 impl Installation {

@@ -77,3 +77,78 @@ impl fmt::Display for DataSetStatus {
         write!(f, "since {}, began {}", format_minute(since), describe(parse_origin(&self.origin)))
     }
 }
+
+/// `--expected-backup`.
+#[derive(Clone, Debug)]
+pub struct ExpectedBackup {
+    pub name: String,
+    /// When this sidecar started, in the form of [`format_timestamp`].
+    pub since: String,
+}
+
+/// Whether the data comes from an [`ExpectedBackup`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreStatus {
+    pub backup: String,
+    /// `waiting`, `loaded`, `loaded-earlier`, `not-loaded` or `replaced`.
+    pub state: String,
+    pub text: String,
+}
+
+impl ExpectedBackup {
+    /// `data` is `None` while there is none. `is_replaced`: a command has replaced the first data.
+    pub fn status(&self, data: Option<&DataSetStatus>, is_replaced: bool) -> RestoreStatus {
+        let name = &self.name;
+        let time = format_minute(data.and_then(|it| it.since.as_deref()).unwrap_or_default());
+        let (state, text) = match data {
+            None => ("waiting", format!("The backup {name} is not loaded yet.")),
+            Some(_) if is_replaced => (
+                "replaced",
+                format!(
+                    "The data comes from `redis-hive restore` or `import`, and not from the download of {name}."
+                ),
+            ),
+            Some(data) if parse_origin(&data.origin) != DataOrigin::Backup => (
+                "not-loaded",
+                format!(
+                    "The backup {name} was NOT loaded, because pods or volumes already had data \
+                     ({data}). To get the backup's data, see docs/operate/restore.md#after-a-flushall."
+                ),
+            ),
+            Some(data) if data.since.as_ref() >= Some(&self.since) => {
+                ("loaded", format!("The backup {name} was loaded at {time}."))
+            }
+            // The data does not remember its file, and may be that of an earlier installation.
+            Some(_) => (
+                "loaded-earlier",
+                format!(
+                    "A backup was loaded at {time}, before this sidecar started. If you asked for \
+                     {name} later than that, it was NOT loaded, because there already was data."
+                ),
+            ),
+        };
+        RestoreStatus { backup: name.clone(), state: state.to_owned(), text }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_counts_as_loaded_only_if_this_sidecar_saw_the_data_begin_with_one() {
+        let expected = ExpectedBackup { name: "shop/cache".into(), since: format_timestamp(5) };
+        assert_eq!(expected.status(None, false).state, "waiting");
+        for (origin, since, is_replaced, state) in [
+            (DataOrigin::Backup, Some(6), false, "loaded"),
+            (DataOrigin::Backup, Some(4), false, "loaded-earlier"),
+            (DataOrigin::Backup, Some(6), true, "replaced"),
+            (DataOrigin::Empty, Some(6), false, "not-loaded"),
+            (DataOrigin::Unknown, None, false, "not-loaded"),
+        ] {
+            let (since, origin) = (since.map(format_timestamp), origin.as_str().into());
+            let data = DataSetStatus { since, origin, loss: None };
+            assert_eq!(expected.status(Some(&data), is_replaced).state, state);
+        }
+    }
+}

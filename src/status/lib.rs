@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use awaited_disks::STILL_LOADING;
-use data_set::DataSetStatus;
+use data_set::{DataSetStatus, RestoreStatus};
 use hive_election_api::string_enum;
 pub use journal::{Transition, TransitionKind};
 use node_names::{NodeDirectory, NodeNames};
@@ -113,6 +113,9 @@ pub struct Status {
     pub expected_replicas: usize,
     #[serde(default)]
     pub data_set: DataSetStatus,
+    /// `None` without `--expected-backup`.
+    #[serde(default)]
+    pub restore: Option<RestoreStatus>,
     /// The local Redis.
     pub redis: RedisStatus,
     /// The other nodes that this node knows.

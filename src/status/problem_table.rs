@@ -144,7 +144,7 @@ with_cluster_problems! {
         advice ["Wait a few seconds, because an election normally takes no longer. If there is still no leader, look for pods that are down:",
             "$ {list}",
             "Do not restart running pods, because their memory may hold the only copy of the data."]
-        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
+        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupNotDownloaded BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "The data was moved to another hive, by an import or by the promotion of a standby site. This hive now refuses all clients, so that the two hives cannot accept different writes. It still has its data as of the move."
@@ -293,6 +293,15 @@ with_cluster_problems! {
         advice ["If you want the data from these backups, give this hive that name, with `--name` on all sidecars (chart value `sites.name`, which names the hive). It then restores the newest backup.",
             "Only if you want to start without data instead, remove `--restore-from` (chart value `backup.restore`)."]
         see "operate/restore.md#after-the-loss-of-all-pods";
+    BackupNotDownloaded "backup-not-downloaded" Outage
+        says "the hive is empty, and no pod has downloaded the backup {}"
+        means "A pod downloads the backup only when it starts, and these pods skipped that because the hive had data then. The hive does not start empty, so clients wait. The backups are not changed."
+        advice ["[kubernetes] Delete one pod. Its replacement downloads the backup, and the hive loads it. The writes since that backup are not restored:",
+            "$ {restart}",
+            "[elsewhere] Put the backup into the directory `--restore-from` of one sidecar. The hive then loads it.",
+            "Only if you want to start without any data, remove `--expected-backup` (chart value `backup.objectStorage.restoreFrom`)."]
+        see "operate/restore.md#after-the-restore"
+        because WaitsForDisks DisksUnranked DataNotLoaded LoadIncomplete;
     BackupAwaited "backup-awaited" Outage
         says "the hive is empty, and cannot restore its newest backup: {}"
         means "The hive is set to restore its newest backup when it starts empty. It does not fall back to an older backup by itself, because that would lose writes, so clients wait. The backups are not changed."
@@ -309,7 +318,7 @@ with_cluster_problems! {
         means "The hive has no master, and this sidecar cannot become the leader for the reason given. Clients wait until that changes, or until another sidecar is elected. The wait itself loses no data."
         advice ["Wait a few seconds, or as long as Redis needs to load its data. If the problem lasts, read the log of Redis:",
             "$ {redis log}"]
-        because OtherBackups BackupAwaited DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
+        because OtherBackups BackupNotDownloaded BackupAwaited DataNotLoaded LoadIncomplete RedisCannotStart RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
     OtherHistory "other-history" Outage
         says "{} does not replicate from the master: {}"
         means "{pod} and the master hold unrelated data, for example because two separate hives have found each other. Replication would overwrite the data of {pod}, so both keep their data until you decide."

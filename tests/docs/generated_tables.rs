@@ -87,7 +87,7 @@ fn flag_tables() -> String {
     let mut tables = String::new();
     // Each row, with the command in whose table it is.
     let mut listed: Vec<(String, String)> = Vec::new();
-    for command in Cli::command().get_subcommands_mut() {
+    for command in Cli::command().get_subcommands_mut().filter(|it| !it.is_hide_set()) {
         command.build();
         let name = command.get_name();
         if name == "check" || visible_flags(command).next().is_none() {

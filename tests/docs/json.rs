@@ -60,6 +60,7 @@ fn every_field_of_a_status_is_listed_and_no_other() {
     status.stop = Some(Default::default());
     status.data_set.loss = Some(Default::default());
     status.disk = Some(Default::default());
+    status.restore = Some(Default::default());
     status.restore_from = Some(RestoreFromStatus::default());
     status.standby = Some(StandbyStatus::default());
     let mut found = BTreeSet::new();

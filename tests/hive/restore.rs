@@ -378,6 +378,25 @@ fn a_backup_is_not_blamed_for_a_redis_that_starts_late() {
 }
 
 #[test]
+fn a_hive_waits_for_an_expected_backup_and_says_when_it_is_loaded() {
+    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let source = format!("--restore-from={}", create_dir(&hive, "download").display());
+    hive.start_with(1, &[&source, "--expected-backup=shop/cache"], &[]);
+    let wait_for_state = |hive: &Hive, state: &str| {
+        wait_for_status(hive, 1, state, |it| {
+            it.restore.as_ref().is_some_and(|it| it.state == state)
+        });
+    };
+    wait_for_first_problem(&hive, 1, Code::BackupNotDownloaded);
+    wait_for_state(&hive, "waiting");
+    follow_advice(&mut hive, 1, Code::BackupNotDownloaded, |hive| {
+        write_file(hive, "download/dump.rdb", b"REDIS0009\xfe\0\0\x01k\x01v\xff\0\0\0\0\0\0\0\0");
+    });
+    wait_for_state(&hive, "loaded");
+    assert_eq!(query_redis::<String>(&hive, 1, "GET k"), "v");
+}
+
+#[test]
 #[ignore = "a part of `tests/run all`"]
 fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     let Some(mut hive) = Hive::with_nodes(0) else { return };

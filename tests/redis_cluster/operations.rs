@@ -184,6 +184,12 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     {
         std::fs::create_dir(dir.join(name)).unwrap();
     }
+    // One shard of this backup is far larger than it is now.
+    let spared = dir.join("dev-20190101T000000Z");
+    std::fs::create_dir(&spared).unwrap();
+    for (shard, size) in [1, 100_000, 1].into_iter().enumerate() {
+        std::fs::write(spared.join(format!("shard-{shard}-of-3.rdb")), vec![0; size]).unwrap();
+    }
     // The backup begins while a master stalls.
     let master = cluster.roles(1).0;
     cluster.nodes[master].freeze(NodePart::Redis);
@@ -195,17 +201,23 @@ fn a_backup_restores_into_a_new_cluster_and_never_into_a_running_one() {
     cluster.nodes[master].thaw(NodePart::Redis);
     let output = backup.join().unwrap();
     assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(spared.to_str().unwrap()));
+    std::fs::remove_dir_all(spared).expect("it was spared");
     let mut left: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path()).collect();
     left.sort();
     assert!(left.len() == 3 && left[0].ends_with("dev-20210101T000000Z"), "{left:?}");
     cluster.options.env.push(format!("REDIS_RESTORE_FROM={}", left[1].display()));
+    cluster.options.env.push("HIVE_EXPECTED_BACKUP=nightly".to_owned());
 
     let all = cluster.all();
     cluster.kill(&all);
     all.iter().for_each(|node| cluster.wipe_volume(*node));
     cluster.start_until_complete();
     cluster.assert_has(&keys);
-    assert_eq!(cluster.wait_until_complete().data_set.origin, "backup");
+    let status = cluster.wait_until_complete();
+    assert_eq!(status.data_set.origin, "backup");
+    let restore = status.restore.as_ref().expect("a backup is expected");
+    assert!(restore.state == "loaded" && status.overview().contains(&restore.text), "{status}");
 
     keys.extend(cluster.write_keys("new", 100));
     cluster.wait_until_replicated();

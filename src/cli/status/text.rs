@@ -119,6 +119,8 @@ pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -
     let fit = |(style, line): StyledLine| (style, truncate_line(sanitize(&line).trim_end(), width));
     let warnings = status.warnings.iter().filter(|it| !it.is_loss()).map(as_warning);
     groups.extend(group_by_cause(warnings.collect()));
+    let restore = status.restore.iter().flat_map(|it| wrap(&sanitize(&it.text), width));
+    let first = first.chain(restore.map(plain_line));
     let first = loss_lines(&status.warnings, width).into_iter().chain(first);
     first.chain(problem_lines(&groups, detail, width)).chain(lines.into_iter().map(fit)).collect()
 }

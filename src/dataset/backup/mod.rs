@@ -199,7 +199,8 @@ impl BackupTask {
         // A witness has no data.
         let backup = config.backup.as_ref().filter(|_| !config.witness);
         let schedule = backup.map(|backup| BackupSchedule {
-            store: BackupStore::new(backup.dir.clone(), hive_name, &me.ip.to_string(), backup.keep),
+            store: BackupStore::new(backup.dir.clone(), hive_name, &me.ip.to_string(), backup.keep)
+                .with_keep_largest(config.backup_keep_largest),
             interval: backup.every,
         });
         report.send_modify(|report| report.interval = backup.map(|backup| backup.every));

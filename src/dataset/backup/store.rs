@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX};
+use hive_redis::rdb::{RdbChunk, RdbWriter, Retention, SPARED_NOTE, TEMP_SUFFIX};
 use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::mpsc;
 
@@ -58,19 +58,23 @@ pub struct BackupStore {
     legacy_prefix: Option<String>,
     /// The node as it appears in the names of unfinished files.
     node: String,
-    retention: usize,
+    retention: Retention,
 }
 
 impl BackupStore {
-    /// `retention` is the number of backups to keep; at least one is kept.
-    pub fn new(dir: PathBuf, hive: &str, node: &str, retention: usize) -> BackupStore {
+    /// `keep` is the number of backups to keep; at least one is kept.
+    pub fn new(dir: PathBuf, hive: &str, node: &str, keep: usize) -> BackupStore {
         BackupStore {
             dir,
             prefix: backup_prefix(hive),
             legacy_prefix: Some(legacy_prefix(hive)).filter(|it| *it != backup_prefix(hive)),
             node: sanitize_name(node),
-            retention: retention.max(1),
+            retention: Retention { keep: keep.max(1), keep_largest: true },
         }
+    }
+
+    pub fn with_keep_largest(self, keep_largest: bool) -> BackupStore {
+        BackupStore { retention: Retention { keep_largest, ..self.retention }, ..self }
     }
 
     /// The file name for a backup of `hive` that begins at `now` and at this replication offset.
@@ -83,7 +87,8 @@ impl BackupStore {
     /// that they belong to another hive.
     pub fn list(&self) -> io::Result<Vec<BackupFile>> {
         let own = self.list_with_prefix(&self.prefix)?;
-        let legacy_prefix = self.legacy_prefix.as_ref().filter(|_| own.len() <= self.retention);
+        let legacy_prefix =
+            self.legacy_prefix.as_ref().filter(|_| own.len() <= self.retention.keep);
         let Some(legacy_prefix) = legacy_prefix else { return Ok(own) };
         let mut legacy = self.list_with_prefix(legacy_prefix)?;
         legacy.retain(|old| own.first().is_none_or(|first| old.started_at <= first.started_at));
@@ -200,8 +205,14 @@ impl BackupStore {
     fn prune(&self) {
         let mut backups = self.list().unwrap_or_default();
         backups.retain(|backup| backup.age().is_some());
-        for old in backups.iter().take(backups.len().saturating_sub(self.retention)) {
-            let _ = fs::remove_file(self.dir.join(&old.name));
+        let sizes = backups.into_iter().map(|backup| (backup.name, vec![backup.bytes]));
+        let (expired, spared) = self.retention.select(sizes.collect());
+        for name in expired {
+            let _ = fs::remove_file(self.dir.join(name));
+        }
+        if let Some(file) = spared {
+            let what = format!("{file} {SPARED_NOTE}");
+            tracing::warn!(event = "backup_spared", file, what, "an old backup is not deleted");
         }
     }
 
@@ -335,6 +346,20 @@ mod tests {
         expected.sort_unstable();
         assert_eq!(file_names(&dir), expected);
         assert_eq!(store.other_hives().expect("listed"), ["other".to_owned()].into());
+    }
+
+    #[test]
+    fn a_backup_from_before_a_collapse_is_spared_unless_that_is_switched_off() {
+        let dir = tempdir().expect("a temporary directory");
+        let (store, large) =
+            (store(&dir, "10.0.0.1", 1), "backup_peers.shop.svc_20260101T000000Z_9.rdb");
+        fs::write(dir.path().join(large), [0; 1000]).expect("a file");
+        for offset in 1..3 {
+            let new = store.write(offset, complete_copy()).expect("written").name;
+            assert_eq!(file_names(&dir), [large, &new]);
+        }
+        let new = store.with_keep_largest(false).write(3, complete_copy()).expect("written").name;
+        assert_eq!(file_names(&dir), [new]);
     }
 
     #[test]

@@ -26,12 +26,20 @@ pub(crate) struct RestoreDirectory {
     /// The value of the flag: a directory, or one file.
     pub source: PathBuf,
     pub store: BackupStore,
+    pub expected_backup: Option<String>,
     /// The result of the last search.
     pub found: FirstFiles,
     /// The HTTP port, which is the same on all nodes.
     pub http_port: u16,
     pub status: watch::Sender<Option<RestoreFromStatus>>,
     pub problem: watch::Sender<Option<Problem>>,
+}
+
+impl RestoreDirectory {
+    fn missing_download(&self) -> Option<&String> {
+        let FirstFiles { files, other_hives } = &self.found;
+        self.expected_backup.as_ref().filter(|_| files.is_empty() && other_hives.is_empty())
+    }
 }
 
 impl BackupDirectory for RestoreDirectory {
@@ -51,7 +59,10 @@ impl BackupDirectory for RestoreDirectory {
             let BackupFile { name, started_at, bytes } = file.clone();
             Backup { started_at, name, bytes }
         });
-        Ok((backups.collect(), self.found.other_hives.iter().cloned().collect()))
+        // A missing download is offered like a backup of another hive: nodes of every version then
+        // load any real backup, and otherwise wait.
+        let others = self.found.other_hives.iter().chain(self.missing_download());
+        Ok((backups.collect(), others.cloned().collect()))
     }
 
     fn file(&mut self, backup: &Backup) -> Self::File {
@@ -83,7 +94,17 @@ impl BackupDirectory for RestoreDirectory {
             failure: search.failure.clone().unwrap_or_default(),
         });
         self.status.send_replace(Some(report.unwrap_or_default()));
-        self.problem.send_replace(search.and_then(|search| problem(search, self.node.me)));
+        let me = self.node.me;
+        self.problem.send_replace(search.and_then(|search| {
+            match (&search.choice, self.missing_download()) {
+                // A Redis that has not answered may still be loading its volume.
+                (FirstData::OtherHive(_), Some(name)) => {
+                    let has_answered = self.node.view.borrow().copy_of(me).is_some();
+                    has_answered.then(|| Problem::new(Code::BackupNotDownloaded, &[name]))
+                }
+                _ => problem(search, me),
+            }
+        }));
     }
 }
 

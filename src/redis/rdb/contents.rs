@@ -71,6 +71,13 @@ pub(crate) fn has_data(head: &[u8]) -> Option<bool> {
     Some(opcode != Some(OPCODE_EOF) || parser.0.len() > size_of::<u64>())
 }
 
+/// Whether the file with these first bytes certainly has no key. Its size does not tell, because
+/// functions and the data of modules outlive a `FLUSHALL`.
+pub(super) fn has_no_keys(head: &[u8]) -> bool {
+    let first = parse_rdb_version(head).ok().and_then(|(_, it)| RdbParser(it).skip_to_first_key());
+    first == Some(OPCODE_EOF)
+}
+
 /// An upper limit for the memory of a server that has loaded this whole file.
 pub(super) fn max_memory_of(file: &[u8]) -> u64 {
     let mut parser = RdbParser(parse_rdb_version(file).map_or(file, |(_, rest)| rest));
@@ -152,6 +159,42 @@ impl<'a> RdbParser<'a> {
                 self.take(compressed).map(|_| RdbString::Compressed { length })
             }
             _ => None,
+        }
+    }
+
+    /// Skips all that is known to be no key, and returns the next opcode.
+    fn skip_to_first_key(&mut self) -> Option<u8> {
+        loop {
+            match self.byte()? {
+                OPCODE_AUX => self.string().and(self.string()).map(drop),
+                // A library of functions.
+                0xf5 => self.string().map(drop),
+                // The number of a database, and the sizes of its tables.
+                0xfe => self.length().map(drop),
+                0xfb => self.length().and(self.length()).map(drop),
+                0xf7 => self.skip_module_data(),
+                // The id and the field names of a hash template, from Redis 8.10 on.
+                0xf2 => {
+                    let fields = self.length().and(self.length())?;
+                    (0..fields).try_for_each(|_| self.string().map(drop))
+                }
+                opcode => return Some(opcode),
+            }?;
+        }
+    }
+
+    /// The id of the module is followed by integers, floats, doubles and strings, each after its type.
+    fn skip_module_data(&mut self) -> Option<()> {
+        self.length()?;
+        loop {
+            match self.length()? {
+                0 => return Some(()),
+                1 | 2 => self.length().map(drop),
+                3 => self.take(4).map(drop),
+                4 => self.take(8).map(drop),
+                5 => self.string().map(drop),
+                _ => None,
+            }?;
         }
     }
 
@@ -239,12 +282,24 @@ mod tests {
         assert_eq!(memory(b"\x15"), 10 * MAX_EXPANSION, "a stream");
     }
 
+    #[test]
+    fn functions_data_of_modules_and_hash_templates_are_no_keys() {
+        let module = b"\xf7\x81MODULEID\x02\x02\x03four\x04eight...\x05\x02\xff\x00\x00";
+        for before in [&b"\xf5\x03lua"[..], module, b"\xf2\x07\x02\x01a\x01b", b"\xfe\x00"] {
+            let is_empty = |rest: &[u8]| has_no_keys(&[b"REDIS0015", before, rest].concat());
+            assert!(is_empty(b"\xff"));
+            assert!(!is_empty(b"\xfe\x09\xfb\x01\x00\x00\x01k\x01v\xff"));
+            assert!(!is_empty(b"\xe0\xff") && !is_empty(b""), "what is not known may be a key");
+        }
+    }
+
     proptest! {
         #[test]
         fn no_input_causes_a_panic(opcode in 0..=20_u8, rest in any::<Vec<u8>>()) {
-            for opcode in [opcode, OPCODE_AUX] {
+            for opcode in [opcode, OPCODE_AUX, 0xf2, 0xf7] {
                 let file = [&b"REDIS0011"[..], &[opcode], &rest].concat();
                 prop_assert!(RdbMetadata::parse(&file).is_ok());
+                prop_assert!(!has_no_keys(&file) || rest.contains(&OPCODE_EOF));
                 prop_assert!(max_memory_of(&file) >= EMPTY_SERVER_BYTES);
             }
         }

@@ -9,6 +9,7 @@ mod handshake;
 mod key_dump;
 mod reader;
 mod rescued_copies;
+mod retention;
 mod transfer;
 
 pub use atomic_file::{RdbWriter, TEMP_SUFFIX};
@@ -23,4 +24,5 @@ pub use key_dump::{ExportEvent, KeyExport, dump_keys, export_keys};
 pub use reader::{ChunkInput, RdbReader, ReadError, refuse_aof_base_name};
 pub use rescued_copies::{Rescue, Rescuer, is_rescued_copy};
 pub(crate) use rescued_copies::{RescueDirectory, RescueTask};
+pub use retention::{Retention, SPARED_NOTE};
 pub use transfer::{FullSyncHeader, RdbChunk, forward_validated, into_stream, receive_rdb};

@@ -8,7 +8,7 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 use tokio::sync::mpsc;
 
-use super::contents::{MAX_METADATA_BYTES, RdbMetadata, max_memory_of};
+use super::contents::{MAX_METADATA_BYTES, RdbMetadata, has_no_keys, max_memory_of};
 use super::format::{RdbError, RdbValidator};
 use super::transfer::RdbChunk;
 
@@ -125,6 +125,16 @@ impl RdbReader {
         }
         fill(&mut self.head, MAX_MEASURED_BYTES, &mut self.input)?;
         Ok(self.head.len() == MAX_MEASURED_BYTES || max_memory_of(&self.head) > limit)
+    }
+
+    /// `false` only if the file certainly has no key.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read.
+    pub fn may_have_keys(mut self) -> Result<bool, ReadError> {
+        fill(&mut self.head, MAX_MEASURED_BYTES, &mut self.input)?;
+        Ok(!has_no_keys(&self.head))
     }
 
     /// Reads the file to its end, only to check it.

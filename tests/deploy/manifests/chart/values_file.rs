@@ -201,7 +201,8 @@ fn the_schema_knows_exactly_the_values() {
 /// Flags that other values of the chart set, or that make no sense in a pod.
 #[rustfmt::skip]
 const EXCLUDED_FLAGS: &[&str] = &[
-    "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
+    "advertise", "backup-dir", "backup-every", "backup-keep", "backup-keep-largest", "client-secret-file", "dns-server", "expected-backup",
+    "http-port", "machine-name", "member-name",
     "members", "persistence", "data-dir", "wait-for-all-volumes",
     "min-replicas-to-write", "name", "namespace", "peer", "peer-port", "pod-name",
     "proxy-port", "quorum", "read-port", "redis", "redis-ca", "redis-cert", "redis-key",
