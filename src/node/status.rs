@@ -253,8 +253,9 @@ impl StatusBuilder {
         };
         status.mode = status.find_mode();
         status.restore = self.installation.expected_backup.as_ref().map(|expected| {
-            // The directory is searched only while the hive is empty.
-            let is_empty = status.restore_from.as_ref().is_some_and(|search| search.known);
+            // The directory is searched while the hive is empty, and a moment longer.
+            let is_empty = status.master.is_none()
+                && status.restore_from.as_ref().is_some_and(|search| search.known);
             let history = view.history.filter(|_| !is_empty);
             expected.status(
                 history.and(Some(&status.data_set)),
