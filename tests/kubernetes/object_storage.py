@@ -30,6 +30,7 @@ from sharding_names import create_certificate
 
 BACKUP = ("docs/operate/backup.md", "To object storage")
 RESTORE = (RESTORE_PAGE, "From object storage")
+FLUSHALL = (RESTORE_PAGE, "After a FLUSHALL")
 ADDRESS = "10.90.0.1"
 KEYS = [f"order:{number}" for number in range(20)]
 RESTORED = "--selector=app.kubernetes.io/instance=restored"
@@ -38,6 +39,8 @@ SECURED = """
 auth: {existingSecret: redis-hive, username: sidecar}
 tls: {enabled: true, existingSecret: tls, serverName: redis, clientCertificates: required}
 """
+# The upgrade that switches the backups on creates these, so its hook cannot use them.
+ACCOUNTS = "    serviceAccount: {create: true}\nserviceAccount: {create: true}\n"
 
 
 def block(section: tuple[str, str], text: str, language: str = "sh") -> str:
@@ -81,15 +84,19 @@ def expect_restored(value: str, pod_count: int) -> None:
     wait_until(f"all keys are '{value}'", lambda: send("restored", commands) == [value] * len(KEYS))
 
 
-def back_up(chart: str) -> str:
-    """Installs a release with the name of its chart, and removes it after one backup. Returns that backup's path."""
-    Path("my-values.yaml").write_text(SECURED)
+def back_up(chart: str, values: str = SECURED) -> str:
+    """Installs a release with the name of its chart, and takes one backup. Returns that backup's path."""
+    Path("my-values.yaml").write_text(values)
     run("helm", "install", chart, f"deploy/helm/{chart}", "--values=my-values.yaml", "--wait")
     write(chart, "saved")
-    Path("my-values.yaml").write_text(SECURED + block(BACKUP, "objectStorage", "yaml"))
+    Path("my-values.yaml").write_text(values + block(BACKUP, "objectStorage", "yaml") + ACCOUNTS)
     set_credentials("writer-secret")
     log = run_block(block(BACKUP, "helm upgrade") + block(BACKUP, "create job"), redis_hive=chart)
     print(log.splitlines()[-1], flush=True)
+    accounts = set(kubectl("get", "pods", "--output=jsonpath={..serviceAccountName}",
+                           f"--selector=app.kubernetes.io/instance={chart}").split())
+    if accounts != {chart, f"{chart}-upload"}:
+        sys.exit(f"FAILED: the pods run as {accounts}")
     wait_until("the CronJob has the time that the alert reads", lambda: "lastSuccessfulTime" in json.loads(
         kubectl("get", f"cronjob/{chart}-upload", "--output=json"))["status"])
 
@@ -101,8 +108,36 @@ def back_up(chart: str) -> str:
     if not re.search("SignatureDoesNotMatch.*backup-storage", error, re.DOTALL):
         sys.exit(f"FAILED: the job with wrong credentials says: {error}")
     print(f"{'wrong credentials fail the job':34} {time.monotonic() - started:5.0f} s", flush=True)
-    run("helm", "uninstall", chart, "--wait")
+    set_credentials("writer-secret")
     return re.findall(rf"{NAMESPACE}/{chart}/backup-\w+", log)[0]
+
+
+def status(pod: str) -> dict:
+    return json.loads(subprocess.run(["kubectl", "exec", pod, "-c", "hive", "--", "redis-hive", "status", "--json"],
+                                     stdout=subprocess.PIPE, timeout=TIMEOUT).stdout)
+
+
+def undo_flushall(path: str) -> None:
+    """The newest backup is one of the emptied hive."""
+    started = time.monotonic()
+    if send("redis-hive", ["FLUSHALL", "SET later 1"]) != ["OK", "OK"]:
+        sys.exit("FAILED: the hive was not emptied")
+    kubectl("create", "job", "emptied", "--from=cronjob/redis-hive-upload")
+    kubectl("wait", "--for=condition=Complete", "job/emptied", "--timeout=180s")
+    suspend, choose, *steps = documented(*FLUSHALL)
+    if path not in run_block(suspend + choose):
+        sys.exit(f"FAILED: the manual does not lead to {path}")
+    values = block(RESTORE, "mode: persistent", "yaml").replace("persistent", "available")
+    Path("restored-values.yaml").write_text(re.sub(r"shop/\S+", path, values))
+    run_block(block(RESTORE, "helm install restored deploy/helm/redis-hive "))
+    print(run_block(block(RESTORE, "redis-hive status") + "".join(steps), NAMESPACE=NAMESPACE), end="")
+    if send("redis-hive", [f"GET {key}" for key in KEYS]) != ["saved"] * len(KEYS):
+        sys.exit("FAILED: the hive lacks the keys of the backup")
+    if b"later" not in Path("since-the-accident.rdb").read_bytes():
+        sys.exit("FAILED: the write after the FLUSHALL was not saved")
+    kubectl("delete", "pods", RESTORED, "--now")
+    run_block(block(BACKUP, "create job"))
+    print(f"{'restore after a FLUSHALL':34} {time.monotonic() - started:5.0f} s", flush=True)
 
 
 def restore(chart: str, values: str, pod_count: int) -> None:
@@ -112,6 +147,9 @@ def restore(chart: str, values: str, pod_count: int) -> None:
     run_block(block(RESTORE, f"helm install restored deploy/helm/{chart} "))
     print(run_block(block(RESTORE, "kubectl logs")), end="")
     expect_restored("saved", pod_count)
+    states = {status(pod["metadata"]["name"])["restore"]["state"] for pod in list_pods(RESTORED)}
+    if states - {"loaded-earlier"} != {"loaded"}:
+        sys.exit(f"FAILED: after the restore, status says {states}")
 
     # From here on pods have to start without the bucket, and keep the newer data.
     write("restored", "newer")
@@ -143,7 +181,8 @@ def with_bucket() -> Iterator[None]:
 
 @with_bucket()
 def hive() -> None:
-    back_up("redis-hive")
+    undo_flushall(back_up("redis-hive", SECURED + "mode: persistent\n"))
+    run("helm", "uninstall", "redis-hive", "--wait")
     for mode in ("available", "durable", "persistent"):
         restore("redis-hive", block(RESTORE, "mode: persistent", "yaml").replace("persistent", mode), 3)
 
@@ -151,4 +190,5 @@ def hive() -> None:
 @with_bucket()
 def cluster() -> None:
     path = back_up("redis-hive-cluster")
+    run("helm", "uninstall", "redis-hive-cluster", "--wait")
     restore("redis-hive-cluster", re.sub(r"shop/\S+", path, block(RESTORE, "shards:", "yaml")), 6)

@@ -1,5 +1,6 @@
-"""Runs object-storage.sh against SeaweedFS, with busybox as in the image of rclone. `run` starts this program."""
+"""Runs object-storage.sh against SeaweedFS and mocks of clouds, with busybox as in rclone's image. `run` starts it."""
 
+import json
 import os
 import re
 import shutil
@@ -7,10 +8,14 @@ import subprocess
 import sys
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
+from unittest.mock import patch
 
+from clouds import Amazon, Azure, Cloud, Google, GoogleS3
 from redis import Redis
 
 from testbed import ROOT, connect, wait_until
@@ -25,10 +30,17 @@ OLD = [f"backup-2020010{day}T000000Z" for day in range(1, 5)]
 IMAGE, S3 = Path(mkdtemp()), Path(mkdtemp())
 ENDPOINT, KEY, SECRET = (f"RCLONE_CONFIG_STORE_{name}" for name in ("ENDPOINT", "ACCESS_KEY_ID", "SECRET_ACCESS_KEY"))
 ACCESS = {"PATH": str(IMAGE), ENDPOINT: "http://127.0.0.1:8333", KEY: "writer", SECRET: "writer-secret"}
+# No test may look for the metadata service of a real cloud.
+NO_METADATA = {"AWS_EC2_METADATA_DISABLED": "true", "AZURE_TOKEN_CREDENTIALS": "WorkloadIdentityCredential",
+               "GCE_METADATA_HOST": "127.0.0.1:9"}
+PROGRAM = Path(mkdtemp()) / "redis-hive"
+REFUSE = """table inet new_pod {
+    chain output { type filter hook output priority 0; tcp dport { 6379, 6391 } reject; }
+}"""
 TIMEOUT = 120
 HIVE_URL = "http://redis-hive-peers:6391"
 # The script has one exit code, so its errors are told apart by the pages, values and files that they name.
-NO_KEYS = "restore.md#from-object-storage"
+NO_KEYS = "restore.md#after-a-flushall"
 
 
 def run(*command: str | Path, **options) -> str:
@@ -38,6 +50,7 @@ def run(*command: str | Path, **options) -> str:
 def setUpModule() -> None:
     run(shutil.which("busybox"), "--install", "-s", IMAGE)
     (IMAGE / "rclone").symlink_to(shutil.which("rclone"))
+    run(os.environ["HIVE_BIN"], "object-storage", "install", PROGRAM)
     run(Path(__file__).with_name("server"), "127.0.0.1", S3)
 
 
@@ -58,6 +71,24 @@ def files_of(*backups: str, folder: str = "shop/cache") -> set[str]:
     return {f"{folder}/{backup}/{file}" for backup in backups for file in ("dump.rdb", "SHA256SUMS")}
 
 
+def identity(way: str, url: str, token: str) -> dict[str, str]:
+    """The variables that the chart and the cloud give to a pod whose ServiceAccount has this token."""
+    file = str(directory({"token": token.encode()}) / "token")
+    Path(f"{file}.json").write_text(json.dumps({
+        "type": "external_account", "audience": "pool", "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
+        "token_url": f"{url}/token", "credential_source": {"file": file}}))
+    return {ENDPOINT: url, "WORKLOAD_IDENTITY": "true"} | {
+        "irsa": {"AWS_ROLE_ARN": "arn:aws:iam::111122223333:role/backups", "AWS_WEB_IDENTITY_TOKEN_FILE": file,
+                 "AWS_ENDPOINT_URL_STS": url},
+        "pod-identity": {"AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{url}/agent",
+                         "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": file},
+        "gcs": {"RCLONE_CONFIG_STORE_TYPE": way, "GOOGLE_APPLICATION_CREDENTIALS": f"{file}.json"},
+        "azureblob": {"RCLONE_CONFIG_STORE_TYPE": way, "AZURE_CLIENT_ID": "client", "AZURE_TENANT_ID": "tenant",
+                      "AZURE_FEDERATED_TOKEN_FILE": file, "AZURE_AUTHORITY_HOST": url,
+                      "RCLONE_CONFIG_STORE_DISABLE_INSTANCE_DISCOVERY": "true", "CA_CERT": (S3 / "s3.crt").read_text()},
+    }[way]
+
+
 class Transfers(unittest.TestCase):
     def setUp(self) -> None:
         self.prefix = self.id().rpartition(".")[2]
@@ -72,9 +103,11 @@ class Transfers(unittest.TestCase):
     def script(self, action: str, work: Path, error: str = "", **variables: str | Path) -> str:
         """Expects success, or else a failure whose output has the pattern `error`, ending in its last line."""
         defaults = {"BUCKET": "backups", "FOLDER": self.folder, "WORK_DIR": work, "SECRET_NAME": "my-s3", "KEEP": "1",
-                    "DATA_DIR": directory({}), "PEERS_URL": "http://127.0.0.1:6391"}
-        result = subprocess.run(["sh", SCRIPT, action], env=ACCESS | defaults | variables, text=True, timeout=TIMEOUT,
-                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+                    "DATA_DIR": directory({}), "PEERS_URL": "http://127.0.0.1:6391", "RETRY_SECONDS": "0"}
+        if not (work / ".redis-hive").exists():
+            (work / ".redis-hive").symlink_to(PROGRAM)
+        result = subprocess.run(["sh", SCRIPT, action], env=ACCESS | NO_METADATA | defaults | variables, text=True,
+                                timeout=TIMEOUT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         self.assertEqual(result.returncode, 1 if error else 0, result.stdout)
         self.assertRegex(result.stdout, rf"(?s:{error}).*$")
         return result.stdout
@@ -82,7 +115,8 @@ class Transfers(unittest.TestCase):
     def upload(self, files: dict[str, bytes] | Path | None = None, **variables: str) -> str:
         """Returns the name of the new backup, once the next one would get another name."""
         work = files if isinstance(files, Path) else directory(files or {"dump.rdb": WITH_KEYS})
-        name = re.findall(r"backup-\d+T\d+Z", self.script("upload", work, **variables))[0]
+        self.log = self.script("upload", work, **variables)
+        name = re.findall(r"backup-\d+T\d+Z", self.log)[0]
         wait_until("the next second", lambda: time.strftime("backup-%Y%m%dT%H%M%SZ", time.gmtime()) > name)
         return name
 
@@ -103,7 +137,8 @@ class Transfers(unittest.TestCase):
         self.upload(work, RCLONE_CONFIG_STORE_UPLOAD_CUTOFF="5M")
         for flags, has_volumes in ((PATIENT, False), (DURABLE, False), (DURABLE, True)):
             self.script("download", work)
-            with Hive(*flags, f"--restore-from={work}", has_volumes=has_volumes) as hive:
+            with Hive(*flags, f"--restore-from={work}", "--expected-backup=old", has_volumes=has_volumes) as hive:
+                self.assertEqual(hive.master().status()["restore"]["state"], "loaded")
                 self.assertTrue(connect(*hive.endpoint).get("order") == value, (flags, has_volumes))
                 self.assertEqual(self.download(PEERS_URL=HIVE_URL, **{KEY: ""}), {}, "a later pod needs no bucket")
 
@@ -115,6 +150,35 @@ class Transfers(unittest.TestCase):
             wait_until("the hive waits", lambda: '"backup-awaited"' in (pod.get("/status") or ""))
             wait_until("the volume has an AOF", (pod.data / "appendonlydir").exists)
             self.assertEqual(self.download(DATA_DIR=pod.data, PEERS_URL=HIVE_URL), {f"{name}.rdb": WITH_KEYS})
+
+    def test_a_hive_that_skipped_the_download_says_so_and_waits_for_it_after_a_loss(self) -> None:
+        with Hive(*DURABLE) as hive:
+            client, work = connect(*hive.endpoint), directory({})
+            client.set("order", "saved")
+            wait_until("both replicas have the key", lambda: client.wait(2, 1000) == 2)
+            self.assertTrue(hive.succeeds("backup", f"{work}/dump.rdb"))
+            self.upload(work)
+            for pod in hive.pods:
+                self.script("download", work := directory({}), PEERS_URL=HIVE_URL)
+                pod.environment |= {"HIVE_RESTORE_FROM": str(work), "HIVE_EXPECTED_BACKUP": "shop/cache"}
+                hive.replace(pod)
+                hive.wait_until_healthy()
+            restore = pod.status()["restore"]
+            self.assertEqual(restore["state"], "not-loaded")
+            self.assertIn(restore["text"], " ".join(run(PROGRAM, "status", "--http", pod.ip).split()))
+            for pod in hive.pods:
+                pod.redis.kill()
+                pod.redis.wait()
+            for pod in hive.pods:
+                hive.start_redis(pod)
+            wait_until("the hive waits", lambda: '"backup-not-downloaded"' in (pod.get("/status") or ""))
+            self.assertEqual(pod.status()["restore"]["state"], "waiting")
+            pod.stop()
+            self.script("download", work, PEERS_URL=HIVE_URL)
+            hive.start(pod)
+            hive.wait_until_healthy()
+            self.assertEqual(connect(*hive.endpoint).get("order"), b"saved")
+            self.assertEqual(pod.status()["restore"]["state"], "loaded")
 
     def test_a_volume_with_data_needs_no_bucket(self) -> None:
         for pattern, variables in (("hive/**/redis-hive.record", {}), ("cluster/**/nodes.conf", {"SHARD": "0"})):
@@ -167,10 +231,14 @@ class Transfers(unittest.TestCase):
                 client.save()
                 self.script("upload", work, NO_KEYS)
                 self.assertEqual(self.stored(), before)
-                client.set("a", "", ex=1000)
+                # From Redis 8.10 on, the field names of such a hash precede all databases in the file.
+                if client.config_get("hash-min-template-entries"):
+                    client.config_set("hash-min-template-entries", 1)
+                client.hset("a", mapping={"name": "", "city": ""})
+                client.expire("a", 1000)
                 client.move("a", 9)
                 client.save()
-                self.assertEqual(files_of(self.upload(work)), self.stored())
+                self.assertEqual(files_of(self.upload(work, KEEP_LARGEST="false")), self.stored())
 
     def test_data_of_a_module_is_no_key(self) -> None:
         # The module's id, and then a number, a float, a double and a string.
@@ -180,11 +248,97 @@ class Transfers(unittest.TestCase):
         self.script("upload", directory(empty), NO_KEYS)
         self.assertEqual(files_of(self.upload(full)), self.stored())
 
-    def test_an_empty_shard_or_an_unknown_format_deletes_nothing(self) -> None:
-        self.put(files_of(*OLD))
-        self.upload(SHARDS | {"new/shard-1-of-3.rdb": WITHOUT_KEYS})
-        self.upload({"dump.rdb": b"REDIS0099\xe0\xff" + bytes(8)})
-        self.assertLess(files_of(*OLD), self.stored())
+    def test_one_backup_from_before_a_loss_is_spared_unless_that_is_switched_off(self) -> None:
+        one_key = b"REDIS0011\xfe\x00\x00\x01k\x01v\xff" + bytes(8)
+        for good, bad in ((None, {"dump.rdb": one_key}), (SHARDS, SHARDS | {"new/shard-1-of-3.rdb": WITHOUT_KEYS})):
+            names = [self.upload(files, KEEP="2") for files in (good, good, bad, bad, bad)]
+            self.assertEqual({Path(file).parent.name for file in self.stored()}, {names[1], *names[3:]})
+            self.assertIn(names[1], self.log)
+            last = self.upload(bad, KEEP_LARGEST="false")
+            self.assertEqual({Path(file).parent.name for file in self.stored()}, {last})
+
+    def test_an_unknown_format_is_stored(self) -> None:
+        self.assertEqual(files_of(self.upload({"dump.rdb": b"REDIS0099\xe0\xff" + bytes(8)})), self.stored())
+
+    def test_backups_of_version_0_4_0_are_downloaded_whole_and_pruned(self) -> None:
+        released = run("git", "-C", ROOT, "show", f"5c09dc77:{SCRIPT.relative_to(ROOT)}")
+        for files, shard, name in (({"dump.rdb": WITH_KEYS}, "", "dump.rdb"), (SHARDS, "2", "new/shard-2-of-3.rdb")):
+            with patch(f"{__name__}.SCRIPT", directory({"script": released.encode()}) / "script"):
+                self.upload(files)
+            self.assertIn(files[name], self.download(SHARD=shard).values())
+            self.assertEqual({self.upload(files)}, {Path(file).parent.name for file in self.stored()})
+
+    def round_trip(self, cloud: Cloud, writer: dict[str, str], reader: dict[str, str]) -> None:
+        large = WITH_KEYS + os.urandom(6 << 20)
+        self.upload(**writer)
+        name = self.upload({"dump.rdb": large}, RCLONE_CONFIG_STORE_UPLOAD_CUTOFF="5M", **writer)
+        self.assertEqual(set(cloud.objects), files_of(name, folder=self.folder))
+        self.assertTrue(self.download(**reader) == {f"{name}.rdb": large})
+        cloud.damaged = ".rdb"
+        self.script("upload", directory({"dump.rdb": WITH_KEYS}), self.folder, **writer)
+        self.assertEqual([it for it in cloud.objects if it.endswith("SUMS")], [f"{self.folder}/{name}/SHA256SUMS"])
+
+    def test_buckets_with_kms_and_at_google_get_a_verified_backup(self) -> None:
+        for api, default_of_rclone, error in (
+            (Amazon, {"RCLONE_IGNORE_CHECKSUM": "false"}, "corrupted on transfer.*ERROR"),
+            (GoogleS3, {"RCLONE_CONFIG_STORE_SIGN_ACCEPT_ENCODING": "true"}, "SignatureDoesNotMatch.*my-s3"),
+        ):
+            with self.subTest(api.__name__):
+                cloud = Cloud(api)
+                access = {ENDPOINT: cloud.url, KEY: "cloud-writer"}
+                # The mock has the fault, and a key of the Secret overrides the script.
+                self.script("upload", directory({"dump.rdb": WITH_KEYS}), error, **access, **default_of_rclone)
+                self.round_trip(cloud, access, access)
+                cloud.damaged = "SHA256SUMS"
+                self.script("upload", directory({"dump.rdb": WITH_KEYS}), "verify other", FOLDER="other", **access)
+
+    def test_the_token_of_a_service_account_replaces_the_key_in_each_cloud(self) -> None:
+        for way, api in (("irsa", Amazon), ("pod-identity", Amazon), ("gcs", Google), ("azureblob", Azure)):
+            with self.subTest(way):
+                cloud = Cloud(api, S3 if api is Azure else None)
+                writer, reader, other = (identity(way, cloud.url, f"pod-{it}") for it in ("writer", "reader", "other"))
+                self.script("upload", directory(SHARDS), "denies access.*bucket-access.md", **reader)
+                self.download("no token.*bucket-access.md", **other)
+                self.download("workloadIdentity", **writer | {"WORKLOAD_IDENTITY": "false", KEY: ""})
+                self.round_trip(cloud, writer, reader)
+
+    def test_refused_connections_to_the_bucket_are_tried_again(self) -> None:
+        objects: dict[str, bytes] = {}
+        for port, action in enumerate(("upload", "download"), 9001):
+            work = directory({"dump.rdb": WITH_KEYS})
+            # rclone's own attempts are over when this file appears.
+            wrapper = f'#!/bin/sh\n{IMAGE}/rclone "$@" || {{ touch {work}/refused; exit 1; }}\n'
+            path = directory({"rclone": wrapper.encode(), ".redis-hive": b"#!/bin/sh\necho false\n"})
+            run("chmod", "-R", "+x", path)
+            if action == "download":
+                # The wait for other pods has a test of its own.
+                shutil.copy(path / ".redis-hive", work)
+            variables = {ENDPOINT: f"http://127.0.0.1:{port}", KEY: "cloud-writer", "PATH": f"{path}:{IMAGE}"}
+            with ThreadPoolExecutor() as executor:
+                result = executor.submit(self.script, action, work, RETRY_SECONDS="", **variables)
+                wait_until("rclone has given up", (work / "refused").exists)
+                Cloud(Amazon, port=port, objects=objects)
+                result.result()
+        self.assertEqual([file.read_bytes() for file in work.glob("backup-*.rdb")], [WITH_KEYS])
+
+    def test_refused_connections_to_the_sidecars_are_tried_again(self) -> None:
+        work = directory({})
+        commands = {partial(Hive, *PATIENT): ["backup", work / "dump.rdb"], Cluster: ["cluster", "backup", work]}
+        for kind, command in commands.items():
+            with kind() as pods, ThreadPoolExecutor() as executor:
+                peers = f"{pods.name}-peers"
+                run("nft", "-f", "-", input=REFUSE)
+                try:
+                    results = [
+                        executor.submit(run, PROGRAM, *command,
+                                        env=pods.environment | {"HIVE_HTTP": peers, "HIVE_RETRY_FOR": "30s"}),
+                        executor.submit(self.download, PEERS_URL=peers, RETRY_SECONDS="", **{KEY: ""}),
+                    ]
+                    # This is longer than the cluster's backup waits for a silent master.
+                    self.assertFalse(wait(results, timeout=7).done)
+                finally:
+                    run("nft", "delete table inet new_pod")
+                self.assertEqual([bool(it.result()) for it in results], [True, False], "a backup, and no download")
 
     def test_wrong_settings_fail_with_their_cause_and_delete_nothing(self) -> None:
         self.put(files_of(*OLD))
@@ -221,6 +375,7 @@ class Transfers(unittest.TestCase):
         self.assertEqual(self.download(**{KEY: "reader", SECRET: "reader-secret"}), {f"{second}.rdb": WITH_KEYS})
         self.assertEqual(self.download(FOLDER=f"{self.folder}/{first}"), {f"{first}.rdb": WITH_KEYS})
         self.download(f"{first} {second}", FOLDER=f"{self.folder}/{unfinished}")
+        self.download("RELEASE_FULLNAME.*cache/", FOLDER=f"{self.prefix}/shop/parent")
         self.download("redis-hive(?!-cluster)", SHARD="0")
         for damaged in (f"{second}/dump.rdb", f"{first}/SHA256SUMS"):
             self.put({f"shop/cache/{damaged}"})

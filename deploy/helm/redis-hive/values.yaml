@@ -219,26 +219,47 @@ backup:
   every: 6h
   # -- How many backups are kept on `backup.volume`. Older backups are deleted
   keep: 28
+  # -- If the data shrinks to less than half, as after `FLUSHALL`, keep the largest earlier backup in addition to the newest ones.
+  # This applies both to `backup.volume` and to a bucket
+  keepLargest: true
   # -- When the hive starts and no pod has data, load the newest backup from `backup.volume`
   restore: false
   # -- The volume that holds the backups, written like a volume of a pod, such as `persistentVolumeClaim: {claimName: backups}`
   volume: {}
-  # Backups in an S3 bucket. They need none of the values above: docs/operate/backup.md#to-object-storage
+  # Backups in a bucket. They need no volume: docs/operate/backup.md#to-object-storage
   objectStorage:
-    # -- Create a CronJob that uploads backups to an S3 bucket with rclone
+    # -- Create a CronJob that uploads backups to a bucket with rclone
     enabled: false
-    # -- URL of the S3 server, such as `https://s3.eu-west-1.amazonaws.com`
+    # -- Kind of storage: `s3` for Amazon S3 and compatible servers, `gcs` for Google Cloud Storage, or `azureblob`
+    type: s3
+    # -- URL of the server, such as `https://s3.eu-west-1.amazonaws.com`, `https://storage.googleapis.com` or
+    # `https://ACCOUNT.blob.core.windows.net`
     endpoint: ""
     # -- Region of the bucket, such as `eu-west-1`, if the S3 server needs one
     region: ""
-    # -- Name of the bucket, which must exist
+    # -- Name of the bucket, or of the container in Azure. It must exist
     bucket: ""
     # -- Backups are stored in the folder `PREFIX/NAMESPACE/RELEASE`. If several Kubernetes clusters share the bucket, give each its
-    # own prefix, or releases with the same name and namespace would delete and restore each other's backups
+    # own prefix, or releases with the same name and namespace would delete and restore each other's backups. For a
+    # subchart, or with `nameOverride` or `fullnameOverride`, the last part is `RELEASE_FULLNAME`
     prefix: ""
-    # -- Secret with the credentials for the bucket, in the keys `RCLONE_CONFIG_STORE_ACCESS_KEY_ID` and
+    # -- Secret with the credentials for the bucket, for S3 in the keys `RCLONE_CONFIG_STORE_ACCESS_KEY_ID` and
     # `RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY`. All its keys become environment variables of rclone
     existingSecret: backup-storage
+    # -- Log in with the cloud identity of the pod's ServiceAccount instead of a key: docs/operate/bucket-access.md
+    workloadIdentity: false
+    serviceAccount:
+      # -- Create a ServiceAccount for the upload alone, so that the Redis pods need no right to write to the bucket
+      create: false
+      # -- Name of the upload's ServiceAccount. If empty, a created one is called `FULLNAME-upload`, and without `create` the upload
+      # runs as the Redis pods do
+      name: ""
+      # -- Annotations of the created ServiceAccount, such as the cloud role that it may assume
+      annotations: {}
+      # -- More labels of the created ServiceAccount
+      labels: {}
+      # -- Mount a token for the Kubernetes API. Neither redis-hive nor a cloud's workload identity needs it
+      automountServiceAccountToken: false
     # -- When the CronJob uploads a backup, in cron format
     schedule: "0 */6 * * *"
     # -- How many backups of this release stay in the bucket. Older ones are deleted after a verified upload that has keys. With 0,
@@ -256,15 +277,15 @@ backup:
       # -- Repository of rclone's image
       repository: rclone/rclone
       # -- Tag of rclone's image
-      tag: 1.73.3
+      tag: 1.76.1
       # -- Digest of rclone's image, `sha256:...`. If it is set, the tag is ignored
       digest: ""
       # -- When rclone's image is pulled: `Always`, `IfNotPresent` or `Never`
       pullPolicy: IfNotPresent
     # -- More annotations of the CronJob's pods, for example to let a service mesh inject its proxy
     podAnnotations: {}
-    # -- Requests and limits of both containers of the CronJob, and of the init container that downloads a backup. If you limit
-    # `ephemeral-storage`, leave room for one whole backup
+    # -- Requests and limits of the CronJob's containers, and of the init containers that download a backup. If you set
+    # `ephemeral-storage`, leave room for one whole backup. Otherwise the chart requests up to 10 GiB if a backup may exceed 1 GiB
     resources:
       requests:
         cpu: 100m
@@ -408,6 +429,19 @@ networkPolicy:
 podDisruptionBudget:
   # -- Create a PodDisruptionBudget, so that draining Kubernetes nodes evicts only one pod at a time
   enabled: true
+
+serviceAccount:
+  # -- Create a ServiceAccount for the pods. It gets no Role, because no pod talks to Kubernetes
+  create: false
+  # -- Name of the pods' ServiceAccount. If empty, a created one is named like the other objects of the release, and without `create`
+  # the pods run as `default`
+  name: ""
+  # -- Annotations of the created ServiceAccount, such as the cloud role that it may assume
+  annotations: {}
+  # -- More labels of the created ServiceAccount
+  labels: {}
+  # -- Mount a token for the Kubernetes API. Neither redis-hive nor a cloud's workload identity needs it
+  automountServiceAccountToken: false
 
 # -- Secrets for pulling the images, each written as `{name: ...}`. A name may be a template
 imagePullSecrets: []

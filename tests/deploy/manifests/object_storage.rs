@@ -25,6 +25,8 @@ backup:
     resources: {limits: {cpu: 321m}}
 ";
 const NAMED: &str = "fullnameOverride=cache";
+const IDENTITY: &str = "@workloadIdentity=true,@existingSecret=,serviceAccount.create=true,\
+    serviceAccount.annotations.role=read,@serviceAccount.create=true,@serviceAccount.annotations.role=write";
 
 /// In `set`, `@` stands for `backup.objectStorage.`. Returns `None` if Helm is not installed.
 fn render(chart: &Path, release: &str, set: &str) -> Option<Result<String, String>> {
@@ -70,7 +72,7 @@ pub fn alert_group() -> Option<Value> {
 
 #[test]
 fn the_objects_fit_the_schemas() {
-    let objects = both_charts(NAMED).concat();
+    let objects = both_charts(&format!("{NAMED},{IDENTITY}")).concat();
     let built_in = objects.iter().filter(|it| it["apiVersion"] != "monitoring.coreos.com/v1");
     let documents: Vec<String> = built_in.map(Value::to_string).collect();
     let Some(output) = validate(KUBE_VERSIONS[0], &documents.join("\n---\n")) else { return };
@@ -129,6 +131,121 @@ fn switching_backups_on_changes_no_pod_and_deletes_nothing() {
     }
 }
 
+/// Each pod, or template of a pod, with the name of its object.
+fn pods(objects: &[Value]) -> impl Iterator<Item = (&str, &Value)> {
+    objects.iter().filter_map(|object| {
+        let places = ["", "/spec/template", "/spec/jobTemplate/spec/template"];
+        let mut found = places.into_iter().filter_map(|place| object.pointer(place));
+        Some((
+            object["metadata"]["name"].as_str()?,
+            found.find(|it| it["spec"]["containers"].is_array())?,
+        ))
+    })
+}
+
+#[test]
+fn no_service_account_is_created_unless_the_values_ask_for_one() {
+    for (set, name) in [(NAMED, Value::Null), ("serviceAccount.name=mine", json!("mine"))] {
+        for objects in both_charts(set) {
+            assert_eq!(of_kind(&objects, "ServiceAccount").count(), 0);
+            for (object, pod) in pods(&objects) {
+                assert_eq!(pod["spec"]["serviceAccountName"], name, "{object}");
+                assert_eq!(pod["spec"]["automountServiceAccountToken"], false, "{object}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_upload_may_write_and_each_service_account_exists_before_its_pod() {
+    for objects in both_charts(&format!("{IDENTITY},@type=azureblob,upgradeCheck.enabled=true")) {
+        assert!(objects.iter().all(|it| !it["kind"].to_string().contains("Role")));
+        assert!(pods(&objects).any(|(name, _)| name.contains("-check")));
+        for (name, pod) in pods(&objects) {
+            let mut accounts = of_kind(&objects, "ServiceAccount").map(|it| &it["metadata"]);
+            let account = accounts.find(|it| it["name"] == pod["spec"]["serviceAccountName"]);
+            let annotations = &account.expect(name)["annotations"];
+            let hook = &pod["metadata"]["annotations"]["helm.sh/hook"];
+            if name.contains("-check") {
+                assert_eq!(&annotations["helm.sh/hook"], hook);
+                assert!(
+                    annotations["helm.sh/hook-weight"] == "-1" && annotations["role"].is_null()
+                );
+            } else {
+                assert_eq!(
+                    annotations["role"],
+                    if name.ends_with("-upload") { "write" } else { "read" }
+                );
+            }
+            let has_label = pod["metadata"]["labels"]["azure.workload.identity/use"] == "true";
+            assert_eq!(has_label, hook.is_null(), "{name}");
+            assert_eq!(pod["spec"]["automountServiceAccountToken"], false, "{name}");
+        }
+        assert_eq!(upload_variable(&objects, "WORKLOAD_IDENTITY"), "true");
+        assert_eq!(upload_variable(&objects, "RCLONE_CONFIG_STORE_TYPE"), "azureblob");
+    }
+}
+
+#[test]
+fn only_pods_that_need_a_token_may_reach_its_issuer() {
+    for (set, expected) in [
+        ("@type=gcs", [true, true]),
+        ("@restoreFrom=", [false, true]),
+        ("@workloadIdentity=false,@existingSecret=key", [false, false]),
+    ] {
+        for objects in both_charts(&format!("{NAMED},{IDENTITY},{set}")) {
+            let rules = ["cache", "cache-upload"]
+                .map(|it| as_slice(&spec(&objects, "NetworkPolicy", it)["egress"]));
+            for port in [80, 443] {
+                assert_eq!(
+                    rules.map(|it| it.iter().any(|it| has_port(it, port))),
+                    expected,
+                    "{set}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_upload_requests_the_disk_for_a_large_backup() {
+    let large = "@restoreFrom=,persistence.size=99Gi,redis.maxmemoryPercent=50,redis.resources.limits.memory=8Gi";
+    for (set, expected) in [
+        ("redis.maxmemoryPercent=50", json!([null, "1600Mi"])),
+        (large, json!(["4160Mi", "10240Mi"])),
+        (&format!("{large},@resources.limits.ephemeral-storage=2Gi"), json!([null, null])),
+    ] {
+        for (objects, expected) in both_charts(set).iter().zip(as_slice(&expected)) {
+            let upload = containers(job(objects)).last().expect("a container");
+            assert_eq!(&upload["resources"]["requests"]["ephemeral-storage"], expected, "{set}");
+        }
+    }
+}
+
+#[test]
+fn the_program_learns_of_the_restore_the_retries_and_the_spared_backup() {
+    for (chart, on_volume, jobs) in
+        [(chart_dir(), "enabled=true", 1), (cluster_chart_dir(), "schedule=0 * * * *", 2)]
+    {
+        let set = format!(
+            "backup.{on_volume},backup.volume.persistentVolumeClaim.claimName=b,backup.keepLargest=false"
+        );
+        let Some(objects) = objects(&chart, "app", &set) else { return };
+        let count = |name, value| {
+            json!(objects)
+                .to_string()
+                .matches(&json!({"name": name, "value": value}).to_string())
+                .count()
+        };
+        assert_eq!(count("HIVE_BACKUP_KEEP_LARGEST", "off") + count("KEEP_LARGEST", "false"), 2);
+        assert_eq!(count("HIVE_RETRY_FOR", "30s"), jobs);
+        assert_eq!(
+            count("HIVE_EXPECTED_BACKUP", "shop/old/backup-20260131T060000Z"),
+            workloads(&objects).count()
+        );
+    }
+}
+
 #[test]
 fn each_release_has_a_folder_of_its_own() {
     let long = "a".repeat(53);
@@ -151,6 +268,9 @@ fn values_that_cannot_work_are_refused() {
     for (chart, set) in [
         (&hive, "@endpoint="),
         (&hive, "auth.enabled=false"),
+        (&hive, "@workloadIdentity=true,serviceAccount.create=true"),
+        (&cluster, "@workloadIdentity=true,@serviceAccount.create=true"),
+        (&hive, "serviceAccount.name=one,@serviceAccount.name=one,@serviceAccount.create=true"),
         (&hive, "backup.restore=true,backup.volume.emptyDir.medium=Memory"),
         (&hive, "redis.resources.limits.memory=8Gi,persistence.size=99Gi"),
         (&cluster, "persistence.enabled=false"),

@@ -7,7 +7,7 @@
 metadata:
   labels:
     {{- $labels := include "redis-hive-cluster.shardLabels" $this | fromYaml }}
-    {{- merge $labels (include "redis-hive.podLabels" $root | fromYaml) $values.podLabels $values.commonLabels | toYaml | nindent 4 }}
+    {{- merge $labels (include "redis-hive.podLabels" $root | fromYaml) $values.podLabels $values.commonLabels (include "redis-hive.downloadLabels" $root | fromYaml) | toYaml | nindent 4 }}
   annotations:
     {{- $own := dict "kubectl.kubernetes.io/default-container" "hive" "checksum/config" (include "redis-hive-cluster.config" $root | sha256sum) }}
     {{- merge (dict) $values.podAnnotations $own (include "redis-hive.scrapeAnnotations" $root | fromYaml) $values.commonAnnotations | toYaml | nindent 4 }}
@@ -90,6 +90,9 @@ spec:
         - {name: HIVE_NAMESPACE, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}}
         - {name: HIVE_NODES_PER_SHARD, value: {{ int $values.nodesPerShard | quote }}}
         - {name: HIVE_LAST_COPY_TIMEOUT, value: {{ sub $values.terminationGracePeriodSeconds 30 }}s}
+        {{- with $values.backup.restoreFrom | default $values.backup.objectStorage.restoreFrom }}
+        - {name: HIVE_EXPECTED_BACKUP, value: {{ quote . }}}
+        {{- end }}
         {{- if $values.external.enabled }}
         # The name leads to a Service, which keeps its address. Only its load balancer has to learn of a new pod.
         - {name: HIVE_HOSTNAME_TTL, value: {{ int $values.external.waitSeconds }}s}

@@ -22,6 +22,10 @@ spec:
               args: [cluster, backup, /backup, --keep={{ int .Values.backup.keep }}]
               env:
                 {{- include "redis-hive-cluster.env" . | nindent 16 }}
+                - {name: HIVE_RETRY_FOR, value: 30s}
+                {{- if not .Values.backup.keepLargest }}
+                - {name: HIVE_BACKUP_KEEP_LARGEST, value: "off"}
+                {{- end }}
               volumeMounts:
                 - {name: backup, mountPath: /backup}
                 {{- include "redis-hive-cluster.secretMounts" (dict "root" . "secrets" "hive-secrets") | nindent 16 }}

@@ -146,6 +146,10 @@
       value: {{ $values.backup.every | quote }}
     - name: HIVE_BACKUP_KEEP
       value: {{ int $values.backup.keep | quote }}
+    {{- if not $values.backup.keepLargest }}
+    - name: HIVE_BACKUP_KEEP_LARGEST
+      value: "off"
+    {{- end }}
     {{- end }}
     {{- if and $isData $values.backup.restore }}
     - name: HIVE_RESTORE_FROM
@@ -154,6 +158,8 @@
     {{- if and $isData $values.backup.objectStorage.restoreFrom }}
     - name: HIVE_RESTORE_FROM
       value: /restore
+    - name: HIVE_EXPECTED_BACKUP
+      value: {{ quote $values.backup.objectStorage.restoreFrom }}
     {{- end }}
     {{- with $values.sites.prefix }}
     - name: HIVE_MEMBER_NAME

@@ -1,4 +1,5 @@
-{{/* The pod of a hook. Takes a dict: root, suffix, labels (as text), annotations, and spec (its containers and volumes, as text). */}}
+{{/* The pod of a hook. Takes a dict: root, suffix, labels (as text), annotations, spec (its containers and volumes, as text), and
+perhaps account, for redis-hive.podAccount. */}}
 {{- define "redis-hive.hookPod" -}}
 {{- $values := .root.Values -}}
 {{- /* Helm and Argo CD pass the kinds that Kubernetes has, and delete a hook's old pod. After a plain `helm template`, kubectl
@@ -9,7 +10,7 @@ tolerations that Kubernetes would add. */ -}}
 {{- range and $isApplied $tolerations (list "not-ready" "unreachable") | default list -}}
 {{- $tolerations = append $tolerations (dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 300) -}}
 {{- end -}}
-{{- $settings := include "redis-hive.podSettings" (dict "root" .root "nodeSelector" $values.nodeSelector "tolerations" $tolerations) -}}
+{{- $settings := include "redis-hive.podSettings" (dict "root" .root "account" .account "nodeSelector" $values.nodeSelector "tolerations" $tolerations) -}}
 {{- $spec := printf "restartPolicy: Never\n%s\n%s" $settings .spec -}}
 apiVersion: v1
 kind: Pod
@@ -25,12 +26,17 @@ spec:
   {{- $spec | nindent 2 }}
 {{- end -}}
 
-{{/* The pod that checks an upgrade or a rollback, and its NetworkPolicy. Takes a dict: root, action, spec. */}}
+{{/* The pod that checks an upgrade or a rollback, with its ServiceAccount and NetworkPolicy. Takes a dict: root, action, spec. */}}
 {{- define "redis-hive.checkPod" -}}
 {{- /* The proxy of a service mesh may never end, and Helm would wait for it. */ -}}
 {{- $annotations := dict "helm.sh/hook" (print "pre-" .action) "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled" -}}
 {{- $labels := include "redis-hive.upgradeCheckLabels" .root -}}
-{{- include "redis-hive.hookPod" (dict "root" .root "suffix" (printf "-%s-check" .action) "labels" $labels "annotations" $annotations "spec" .spec) -}}
+{{- /* A ServiceAccount that this revision creates does not exist before the hook has run, so the check brings its own. */ -}}
+{{- $hook := dict "helm.sh/hook" (print "pre-" .action) "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
+{{- $own := dict "root" .root "suffix" (printf "-%s-check" .action) "account" (set (pick .root.Values.serviceAccount "create" "labels") "annotations" $hook) -}}
+{{- $account := dict "name" (include "redis-hive.serviceAccountName" $own) -}}
+{{- include "redis-hive.hookPod" (dict "root" .root "suffix" $own.suffix "account" $account "labels" $labels "annotations" $annotations "spec" .spec) -}}
+{{- include "redis-hive.serviceAccount" $own -}}
 {{- if .root.Values.networkPolicy.enabled }}
 ---
 {{ include "redis-hive.checkPolicy" . }}

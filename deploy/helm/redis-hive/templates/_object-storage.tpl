@@ -1,4 +1,4 @@
-{{/* Backups in an S3 bucket, for both charts. files/object-storage.sh does the work. */}}
+{{/* Backups in a bucket, for both charts. files/object-storage.sh does the work. */}}
 
 {{/* All objects. Takes a dict: root, and fetch, with the args, env, volumeMounts and volumes of the container that writes a new
 backup into /backup. */}}
@@ -18,11 +18,13 @@ data:
     {{- $root.Files.Get "files/object-storage.sh" | trim | nindent 4 }}
 {{- end }}
 {{- if $storage.enabled }}
+{{- include "redis-hive.serviceAccount" (dict "root" $root "account" $storage.serviceAccount "suffix" "-upload") }}
 ---
 {{ include "redis-hive.uploadJob" . }}
 {{- if $values.networkPolicy.enabled }}
 ---
-{{ include "redis-hive.uploadPolicy" $root }}
+{{- $policy := dict "root" $root "suffix" "-upload" "component" "upload" "pods" (include "redis-hive.uploadLabels" $root) "ports" (list 6379 6391) }}
+{{ include "redis-hive.jobPolicy" (set $policy "egress" (include "redis-hive.bucketEgress" $root)) }}
 {{- end }}
 {{- if or $values.monitoring.podMonitor.enabled $values.monitoring.rules.enabled }}
 ---
@@ -34,10 +36,18 @@ data:
 {{- define "redis-hive.checks.objectStorage" -}}
 {{- $values := .Values -}}
 {{- $storage := $values.backup.objectStorage -}}
-{{- if not (and $storage.endpoint $storage.bucket $storage.existingSecret) -}}
-{{- fail "backup.objectStorage: set endpoint, bucket and existingSecret. See docs/operate/backup.md#to-object-storage" -}}
+{{- $reader := include "redis-hive.serviceAccountName" (dict "root" . "account" $values.serviceAccount) -}}
+{{- $uploader := include "redis-hive.uploadAccountName" . -}}
+{{- if not (and $storage.endpoint $storage.bucket (or $storage.existingSecret $storage.workloadIdentity)) -}}
+{{- fail "backup.objectStorage: set endpoint, bucket, and either existingSecret or workloadIdentity. See docs/operate/backup.md#to-object-storage" -}}
 {{- else if and $storage.enabled (not $values.auth.enabled) -}}
 {{- fail "backup.objectStorage.enabled: set auth.enabled, because a sidecar sends its data only to a pod that knows the hive's secret" -}}
+{{- else if and $storage.workloadIdentity $storage.enabled (not $uploader) -}}
+{{- fail "backup.objectStorage.workloadIdentity: the upload needs a ServiceAccount of its own. Set backup.objectStorage.serviceAccount.create or .name. See docs/operate/bucket-access.md" -}}
+{{- else if and $storage.workloadIdentity $storage.restoreFrom (not $reader) -}}
+{{- fail "backup.objectStorage.workloadIdentity: the Redis pods download the backup of restoreFrom, so they need a ServiceAccount that may read the bucket. Set serviceAccount.create or serviceAccount.name. See docs/operate/bucket-access.md" -}}
+{{- else if and $storage.enabled $storage.serviceAccount.create (eq $uploader $reader) -}}
+{{- fail (printf "backup.objectStorage.serviceAccount.name: '%s' is the ServiceAccount of the Redis pods. Choose another name, or leave it empty" $uploader) -}}
 {{- end -}}
 {{- with $storage.restoreFrom -}}
 {{- $disk := dig "limits" "ephemeral-storage" "" $values.redis.resources -}}
@@ -72,8 +82,58 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: upload
 {{- end -}}
 
+{{/* Empty if the upload has no ServiceAccount of its own. */}}
+{{- define "redis-hive.uploadAccountName" -}}
+{{- include "redis-hive.serviceAccountName" (dict "root" . "account" .Values.backup.objectStorage.serviceAccount "suffix" "-upload") -}}
+{{- end -}}
+
+{{/* Azure gives a token only to pods with this label. */}}
+{{- define "redis-hive.identityLabels" -}}
+{{- $storage := .Values.backup.objectStorage -}}
+{{- if and $storage.workloadIdentity (eq $storage.type "azureblob") }}azure.workload.identity/use: "true"{{ end -}}
+{{- end -}}
+
+{{/* Further labels of the Redis pods. */}}
+{{- define "redis-hive.downloadLabels" -}}
+{{- if .Values.backup.objectStorage.restoreFrom }}{{ include "redis-hive.identityLabels" . }}{{ end -}}
+{{- end -}}
+
+{{/* The resources of a container that holds a backup. GKE Autopilot evicts a pod that uses more disk than it has requested,
+which is 1 GiB by default, and refuses a pod that requests more than 10 GiB. Takes a dict: root, and files, their number. */}}
+{{- define "redis-hive.rcloneResources" -}}
+{{- $resources := deepCopy .root.Values.backup.objectStorage.resources -}}
+{{- $requests := $resources.requests | default dict -}}
+{{- $isGiven := or (hasKey $requests "ephemeral-storage") (hasKey ($resources.limits | default dict) "ephemeral-storage") -}}
+{{- /* 64 MiB are for the program and the logs. */ -}}
+{{- $mebibytes := div (include "redis-hive.maxmemory" .root | int64 | mul .files) 1048576 | add 64 -}}
+{{- if and (not $isGiven) (gt $mebibytes 1024) -}}
+{{- $_ := set $resources "requests" (set $requests "ephemeral-storage" (printf "%dMi" (min $mebibytes 10240))) -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end -}}
+
+{{/* An init container with the program. Takes a dict: root, name, args, perhaps env, and dir, the name and the path of its
+working volume. Further mounts can follow it. */}}
+{{- define "redis-hive.storageInitContainer" -}}
+- name: {{ .name }}
+  {{- include "redis-hive.imageLines" (dict "image" .root.Values.hive.image "tag" .root.Chart.AppVersion) | nindent 2 }}
+  {{- pick . "args" "env" | toYaml | nindent 2 }}
+  terminationMessagePolicy: FallbackToLogsOnError
+  resources:
+    {{- toYaml .root.Values.backup.objectStorage.resources | nindent 4 }}
+  {{- include "redis-hive.containerSecurity" .root | nindent 2 }}
+  volumeMounts:
+    - {name: {{ .dir }}, mountPath: /{{ .dir }}}
+{{- end -}}
+
+{{/* The script needs the program, which the image of rclone lacks. Takes a dict: root, dir. */}}
+{{- define "redis-hive.copyProgram" -}}
+{{- $args := list "object-storage" "install" (printf "/%s/.redis-hive" .dir) -}}
+{{- include "redis-hive.storageInitContainer" (dict "root" .root "dir" .dir "name" "copy-program" "args" $args) -}}
+{{- end -}}
+
 {{/* A container that runs the script. Takes a dict: root; action, which is also its name; dir, the name and the path of its
-working volume; and env, further variables. Further mounts can follow it. */}}
+working volume; files, how many RDB files it holds; and env, further variables. Further mounts can follow it. */}}
 {{- define "redis-hive.rclone" -}}
 {{- $storage := .root.Values.backup.objectStorage -}}
 {{- $secret := include "redis-hive.expandName" (dict "root" .root "place" "backup.objectStorage.existingSecret" "name" $storage.existingSecret) -}}
@@ -81,11 +141,15 @@ working volume; and env, further variables. Further mounts can follow it. */}}
   {{- include "redis-hive.imageLines" (dict "image" $storage.image) | nindent 2 }}
   command: [/bin/sh, /etc/object-storage/object-storage.sh, {{ .action }}]
   terminationMessagePolicy: FallbackToLogsOnError
+  {{- if $secret }}
   envFrom:
     # Optional, so that a pod which needs no backup starts without the Secret. Otherwise the script reports that it is missing.
     - secretRef: {name: {{ quote $secret }}, optional: true}
+  {{- end }}
   env:
-    - {name: SECRET_NAME, value: {{ quote $secret }}}
+    - {name: SECRET_NAME, value: {{ default "backup.objectStorage.existingSecret" $secret | quote }}}
+    - {name: WORKLOAD_IDENTITY, value: {{ quote $storage.workloadIdentity }}}
+    - {name: RCLONE_CONFIG_STORE_TYPE, value: {{ $storage.type }}}
     - {name: RCLONE_CONFIG_STORE_ENDPOINT, value: {{ quote $storage.endpoint }}}
     {{- with $storage.region }}
     - {name: RCLONE_CONFIG_STORE_REGION, value: {{ quote . }}}
@@ -99,7 +163,7 @@ working volume; and env, further variables. Further mounts can follow it. */}}
     - {name: POD_NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
     {{- end }}
   resources:
-    {{- toYaml $storage.resources | nindent 4 }}
+    {{- include "redis-hive.rcloneResources" . | nindent 4 }}
   {{- include "redis-hive.containerSecurity" .root | nindent 2 }}
   volumeMounts:
     - {name: object-storage, mountPath: /etc/object-storage, readOnly: true}
@@ -112,14 +176,15 @@ working volume; and env, further variables. Further mounts can follow it. */}}
 - {name: {{ .dir }}, emptyDir: {}}
 {{- end -}}
 
-{{/* The init container that puts the backup into /restore. Takes a dict: root, and in a cluster shard. */}}
+{{/* The init containers that put the backup into /restore. Takes a dict: root, and in a cluster shard. */}}
 {{- define "redis-hive.download" -}}
 {{- $env := dict
     "FOLDER" (trimSuffix "/" .root.Values.backup.objectStorage.restoreFrom)
     "DATA_DIR" "/data"
     "PEERS_URL" (printf "http://%s-peers:6391" (include "redis-hive.fullname" .root)) -}}
 {{- if hasKey . "shard" }}{{ $_ := set $env "SHARD" .shard }}{{ end -}}
-{{ include "redis-hive.rclone" (dict "root" .root "action" "download" "dir" "restore" "env" $env) }}
+{{ include "redis-hive.copyProgram" (dict "root" .root "dir" "restore") }}
+{{ include "redis-hive.rclone" (dict "root" .root "action" "download" "dir" "restore" "files" 1 "env" $env) }}
     - {name: data, mountPath: /data, readOnly: true}
 {{- end -}}
 
@@ -144,68 +209,49 @@ spec:
       template:
         metadata:
           labels:
-            {{- merge (include "redis-hive.uploadLabels" $root | fromYaml) $values.commonLabels | toYaml | nindent 12 }}
+            {{- merge (include "redis-hive.uploadLabels" $root | fromYaml) (include "redis-hive.identityLabels" $root | fromYaml) $values.commonLabels | toYaml | nindent 12 }}
           annotations:
             {{- /* The proxy of a service mesh may never end, and then the job would not either. */}}
             {{- $own := dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled" "kubectl.kubernetes.io/default-container" "upload" }}
             {{- mergeOverwrite (dict) $values.commonAnnotations $own $storage.podAnnotations | toYaml | nindent 12 }}
         spec:
           restartPolicy: Never
-          {{- include "redis-hive.podSettings" (merge (dict "root" $root) (pick $values "nodeSelector" "tolerations")) | nindent 10 }}
+          {{- $account := dict "name" (include "redis-hive.uploadAccountName" $root) "mountsToken" $storage.serviceAccount.automountServiceAccountToken }}
+          {{- include "redis-hive.podSettings" (merge (dict "root" $root "account" $account) (pick $values "nodeSelector" "tolerations")) | nindent 10 }}
           initContainers:
-            - name: fetch
-              {{- include "redis-hive.imageLines" (dict "image" $values.hive.image "tag" $root.Chart.AppVersion) | nindent 14 }}
-              {{- pick .fetch "args" "env" | toYaml | nindent 14 }}
-              terminationMessagePolicy: FallbackToLogsOnError
-              resources:
-                {{- toYaml $storage.resources | nindent 16 }}
-              {{- include "redis-hive.containerSecurity" $root | nindent 14 }}
-              volumeMounts:
-                - {name: backup, mountPath: /backup}
+            {{- include "redis-hive.copyProgram" (dict "root" $root "dir" "backup") | nindent 12 }}
+            {{- $fetchEnv := append .fetch.env (dict "name" "HIVE_RETRY_FOR" "value" "30s") }}
+            {{- include "redis-hive.storageInitContainer" (dict "root" $root "dir" "backup" "name" "fetch" "args" .fetch.args "env" $fetchEnv) | nindent 12 }}
                 {{- toYaml .fetch.volumeMounts | nindent 16 }}
           containers:
-            {{- $env := dict "FOLDER" (include "redis-hive.bucketFolder" $root) "KEEP" (int $storage.keep) }}
-            {{- include "redis-hive.rclone" (dict "root" $root "action" "upload" "dir" "backup" "env" $env) | nindent 12 }}
+            {{- $env := dict "FOLDER" (include "redis-hive.bucketFolder" $root) "KEEP" (int $storage.keep) "KEEP_LARGEST" $values.backup.keepLargest }}
+            {{- include "redis-hive.rclone" (dict "root" $root "action" "upload" "dir" "backup" "files" (default 1 $values.shards) "env" $env) | nindent 12 }}
           volumes:
             {{- include "redis-hive.rcloneVolumes" (dict "root" $root "dir" "backup") | nindent 12 }}
             {{- toYaml .fetch.volumes | nindent 12 }}
 {{- end -}}
 
-{{/* The egress rule for the bucket. A NetworkPolicy cannot name a host, so it only has the port. */}}
+{{/* The egress rules for the bucket, and for the service that issues the token of a workload identity. A NetworkPolicy cannot
+name a host, so most only have a port. */}}
 {{- define "redis-hive.bucketEgress" -}}
 {{- $url := urlParse .Values.backup.objectStorage.endpoint -}}
 {{- $port := regexFind ":[0-9]+$" $url.host | trimPrefix ":" | default (ternary 80 443 (eq $url.scheme "http")) -}}
 - ports:
     {{- include "redis-hive.tcp" (list $port) | nindent 4 }}
-{{- end -}}
-
-{{/* Lets the job work in a namespace that denies all traffic by default. */}}
-{{- define "redis-hive.uploadPolicy" -}}
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  {{- include "redis-hive.metadata" (dict "root" . "suffix" "-upload" "component" "upload") | nindent 2 }}
-spec:
-  podSelector:
-    matchLabels:
-      {{- include "redis-hive.uploadLabels" . | nindent 6 }}
-  policyTypes: [Ingress, Egress]
-  egress:
-    - to:
-        - podSelector:
-            matchLabels:
-              {{- include "redis-hive.selectorLabels" . | nindent 14 }}
-      ports:
-        {{- include "redis-hive.tcp" (list 6379 6391) | nindent 8 }}
-    - ports:
-        {{- range list 53 5353 }}
-        - {protocol: UDP, port: {{ . }}}
-        - {protocol: TCP, port: {{ . }}}
-        {{- end }}
-    {{- include "redis-hive.bucketEgress" . | nindent 4 }}
-    {{- with .Values.networkPolicy.extraEgress }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+{{- if .Values.backup.objectStorage.workloadIdentity }}
+- ports:
+    {{- include "redis-hive.tcp" (list 443) | nindent 4 }}
+{{- /* The agent of EKS Pod Identity, and GKE's metadata server with and without Dataplane V2. */}}
+{{- $agents := dict
+    "s3" (dict "169.254.170.23/32" (list 80) "fd00:ec2::23/128" (list 80))
+    "gcs" (dict "169.254.169.254/32" (list 80 8080) "169.254.169.252/32" (list 987 988)) }}
+{{- range $cidr, $ports := index $agents .Values.backup.objectStorage.type }}
+- to:
+    - ipBlock: {cidr: {{ quote $cidr }}}
+  ports:
+    {{- include "redis-hive.tcp" $ports | nindent 4 }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
 {{/* The other alerts cover all releases. This one belongs to its release, because it has to know that a backup is expected, and

@@ -5,7 +5,8 @@
 labels:
   {{- include "redis-hive.podLabels" .root | nindent 2 }}
   app.kubernetes.io/component: {{ .component }}
-  {{- with mergeOverwrite (dict) .root.Values.commonLabels .root.Values.podLabels }}
+  {{- $download := ternary (include "redis-hive.downloadLabels" .root) "" (eq .component "data") | fromYaml }}
+  {{- with mergeOverwrite (dict) $download .root.Values.commonLabels .root.Values.podLabels }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
 annotations:
@@ -29,7 +30,7 @@ annotations:
 values nodeSelector, tolerations, affinity. */}}
 {{- define "redis-hive.podSettings" -}}
 {{- $values := .root.Values -}}
-automountServiceAccountToken: false
+{{ include "redis-hive.podAccount" . }}
 enableServiceLinks: false
 # Nearly always unused: it keeps the last copy alive while a big one is being copied.
 terminationGracePeriodSeconds: {{ int64 $values.terminationGracePeriodSeconds }}
