@@ -96,7 +96,9 @@ pub fn data_access<'a>(
 ) -> DataAccess {
     match command_flags(name) {
         CommandFlags { dataless: true, .. } => DataAccess::None,
-        CommandFlags { read_only: true, .. } => DataAccess::Read,
+        CommandFlags { read_only: true, .. } | CommandFlags { module_read: true, .. } => {
+            DataAccess::Read
+        }
         // Functions are stored and replicated like keys.
         _ if name.eq_ignore_ascii_case(b"FUNCTION") => {
             match &subcommand().unwrap_or_default().to_ascii_uppercase()[..] {
@@ -373,6 +375,20 @@ const READ_COMMANDS: &[&str] = &[
     "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
 ];
 
+/// The reads of the modules in the image of Redis 8, sorted. The flag `readonly` of a module is no
+/// proof, because `FT.ALIASADD`, `FT.DICTADD` and `CF.COMPACT` have had it too.
+#[rustfmt::skip]
+const MODULE_READ_COMMANDS: &[&str] = &[
+    "BF.CARD", "BF.EXISTS", "BF.INFO", "BF.MEXISTS", "BF.SCANDUMP", "CF.COUNT", "CF.EXISTS", "CF.INFO",
+    "CF.MEXISTS", "CF.SCANDUMP", "CMS.INFO", "CMS.QUERY", "FT.AGGREGATE", "FT.CURSOR", "FT.DICTDUMP", "FT.EXPLAIN",
+    "FT.EXPLAINCLI", "FT.INFO", "FT.PROFILE", "FT.SEARCH", "FT.SPELLCHECK", "FT.SUGGET", "FT.SUGLEN", "FT.SYNDUMP",
+    "FT.TAGVALS", "FT._LIST", "JSON.ARRINDEX", "JSON.ARRLEN", "JSON.GET", "JSON.MGET", "JSON.OBJKEYS",
+    "JSON.OBJLEN", "JSON.RESP", "JSON.STRLEN", "JSON.TYPE", "TDIGEST.BYRANK", "TDIGEST.BYREVRANK", "TDIGEST.CDF",
+    "TDIGEST.INFO", "TDIGEST.MAX", "TDIGEST.MIN", "TDIGEST.QUANTILE", "TDIGEST.RANK", "TDIGEST.REVRANK",
+    "TDIGEST.TRIMMED_MEAN", "TOPK.INFO", "TOPK.LIST", "TOPK.QUERY", "TS.GET", "TS.INFO", "TS.MGET", "TS.MRANGE",
+    "TS.MREVRANGE", "TS.QUERYINDEX", "TS.RANGE", "TS.REVRANGE",
+];
+
 /// Commands that neither change nor show keys, sorted. They set up a connection, or observe and
 /// administer the server. Their replies must not wait for markers, because a server whose writes
 /// are paused publishes none.
@@ -488,6 +504,7 @@ const fn hash_slot(key: u64, multiplier: u64) -> usize {
 #[derive(Clone, Copy, Default)]
 struct CommandFlags {
     read_only: bool,
+    module_read: bool,
     dataless: bool,
     needs_dedicated: bool,
     poolable_write: bool,
@@ -500,10 +517,11 @@ struct CommandFlags {
 static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
     let mut index = vec![None; HASH_TABLE_SIZE];
     let lists = [READ_COMMANDS, POOLABLE_WRITE_COMMANDS, OTHER_KNOWN_COMMANDS, DATALESS_COMMANDS];
-    for name in lists.into_iter().flatten().collect::<BTreeSet<_>>() {
+    for name in lists.into_iter().flatten().chain(MODULE_READ_COMMANDS).collect::<BTreeSet<_>>() {
         let is_in = |list: &[&str]| list.contains(name);
         let flags = CommandFlags {
             read_only: is_in(READ_COMMANDS),
+            module_read: is_in(MODULE_READ_COMMANDS),
             dataless: is_in(DATALESS_COMMANDS),
             needs_dedicated: is_in(DEDICATED_READ_COMMANDS),
             poolable_write: is_in(POOLABLE_WRITE_COMMANDS),
@@ -542,6 +560,7 @@ mod tests {
     fn the_lists_are_sorted_and_agree_with_the_table_of_effects() {
         for names in [
             READ_COMMANDS,
+            MODULE_READ_COMMANDS,
             DATALESS_COMMANDS,
             DEDICATED_READ_COMMANDS,
             POOLABLE_WRITE_COMMANDS,

@@ -59,6 +59,17 @@ fn commands_without_a_table_entry_have_no_effect() {
 }
 
 #[test]
+fn only_the_known_reads_of_modules_need_no_replica() {
+    let access = |name: &str| data_access(name.as_bytes(), || None);
+    for name in ["JSON.GET", "ft.search", "FT.CURSOR", "TS.RANGE", "BF.EXISTS"] {
+        assert_eq!(access(name), DataAccess::Read, "{name}");
+    }
+    for name in ["JSON.SET", "FT.ALIASADD", "FT.DICTADD", "CF.COMPACT", "OTHER.GET"] {
+        assert_eq!(access(name), DataAccess::Write, "{name}");
+    }
+}
+
+#[test]
 fn the_lists_are_sorted_and_have_no_duplicates() {
     let lines: Vec<&str> = COMMAND_EFFECTS.iter().map(|(name, _)| *name).collect();
     let reviewed: Vec<&str> = REVIEWED.lines().collect();
