@@ -29,6 +29,9 @@ fullnameOverride: ""
 commonLabels: {}
 # -- Annotations to add to all Kubernetes objects of the release
 commonAnnotations: {}
+# -- The chart refuses a change that could lose data or a protection, and prints a code. Set this value to that code to make the
+# change anyway. `always` confirms every change, so it also lets forgotten values through: docs/operate/forgotten-values.md
+confirmChange: ""
 
 # -- How many seconds a pod may take to stop. If no replica can take over, a stopping master keeps serving until 30 s before this
 # time ends

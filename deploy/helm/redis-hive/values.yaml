@@ -15,6 +15,9 @@ fullnameOverride: ""
 commonLabels: {}
 # -- Annotations to add to all Kubernetes objects of the release
 commonAnnotations: {}
+# -- The chart refuses a change that could lose data or a protection, and prints a code. Set this value to that code to make the
+# change anyway. `always` confirms every change, so it also lets forgotten values through: docs/operate/forgotten-values.md
+confirmChange: ""
 
 # -- Which failures an acknowledged write survives: `available` (planned changes only), `durable` (also the loss of any one pod)
 # or `persistent` (also the loss of all pods). The mode sets `kind`, `quorum`, `syncReplicas`, `persistence.enabled` and

@@ -1,7 +1,6 @@
 # Values of redis-hive below GitLab, for 2 GiB of data. GitLab keeps jobs and sessions in Redis, so the mode is durable.
+mode: durable
 kind: StatefulSet
-quorum: 2
-syncReplicas: 1
 redis:
   config: |
     maxmemory-policy noeviction

@@ -1,7 +1,6 @@
 # Values of redis-hive below Harbor, for 1 GiB of data. Harbor keeps its jobs in Redis, so the mode is durable.
+mode: durable
 kind: StatefulSet
-quorum: 2
-syncReplicas: 1
 redis:
   config: |
     maxmemory-policy noeviction

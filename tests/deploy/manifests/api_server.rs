@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::helm::RELEASE;
 
 /// The kinds that the charts can render here, each with its API version and its resource name.
-const KINDS: [(&str, &str, &str); 9] = [
+const KINDS: [(&str, &str, &str); 10] = [
     ("v1", "ConfigMap", "configmaps"),
     ("v1", "PersistentVolumeClaim", "persistentvolumeclaims"),
     ("v1", "Pod", "pods"),
@@ -20,6 +20,7 @@ const KINDS: [(&str, &str, &str); 9] = [
     ("v1", "Secret", "secrets"),
     ("apps/v1", "Deployment", "deployments"),
     ("apps/v1", "StatefulSet", "statefulsets"),
+    ("batch/v1", "CronJob", "cronjobs"),
     ("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies"),
     ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets"),
 ];
@@ -63,7 +64,7 @@ fn api_object(path: &str, objects: &[Value]) -> Option<Value> {
     let resources: Vec<Value> = group_kinds
         .map(|(_, kind, name)| json!({"name": name, "kind": kind, "namespaced": true, "verbs": ["get"]}))
         .collect();
-    let versions = ["apps/v1", "networking.k8s.io/v1", "policy/v1"].map(|version| {
+    let versions = ["apps/v1", "batch/v1", "networking.k8s.io/v1", "policy/v1"].map(|version| {
         let name = version.split('/').next();
         json!({"name": name, "versions": [{"groupVersion": version, "version": "v1"}]})
     });

@@ -57,23 +57,18 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ("checks", &[Has("redis-hive.findings")]),
     ("checks.backup", &[OWN_CHECKS, Lacks("Kubernetes checks the schedule of the CronJob")]),
     ("checks.certificate", &[Has("redis-hive.checks.certificate"); 3]),
+    ("checks.changes", &[Has("redis-hive.checks.changes")]),
     ("checks.claimOwner", &[Has("redis-hive.checks.claimOwner")]),
     ("checks.copies", &[NO_VALUE; 3]),
     ("checks.durableMode", &[NO_VALUE; 6]),
     ("checks.env", &[Has("redis-hive-cluster.findings")]),
-    ("checks.kind", &[ONLY_STATEFUL_SETS]),
     ("checks.members", &[NO_QUORUM; 2]),
-    ("checks.memory", &[Has("redis-hive.checks.memory"); 2]),
+    ("checks.memory", &[Has("redis-hive.checks.memory")]),
     ("checks.monitoring", &[Has("redis-hive.checks.monitoring")]),
     ("checks.objectStorage", &[Has("redis-hive.checks.objectStorage"); 9]),
     (
         "checks.persistence",
-        &[
-            ONLY_STATEFUL_SETS,
-            ONLY_STATEFUL_SETS,
-            Has("redis-hive.volumeIsTooSmall"),
-            Has("redis-hive-cluster.checks.claim"),
-        ],
+        &[ONLY_STATEFUL_SETS, ONLY_STATEFUL_SETS, Has("redis-hive.volumeIsTooSmall")],
     ),
     ("checks.quorum", &[NO_QUORUM, NO_QUORUM, NO_QUORUM, NO_VALUE]),
     ("checks.redis", &[OWN_CHECKS, Lacks("the start script sets the port after the user's lines")]),
@@ -89,6 +84,7 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ("generatesSecret", &[Has("redis-hive.generatesSecret"); 5]),
     ("givenMaxmemory", &[Has("redis-hive.maxmemory")]),
     ("inherit", &[Has("redis-hive.inherit"); 3]),
+    ("maxmemory", &[Has("redis-hive.maxmemory")]),
 ];
 
 const NO_PROXY: Cluster = Lacks("clients connect to Redis, so the sidecar does not see them");

@@ -3,6 +3,7 @@
 //! These tests start no Redis and wait for nothing, so `tests/run` gives them the lowest priority.
 
 mod api_server;
+mod changes;
 mod chart;
 mod cluster_chart;
 mod cluster_parity;

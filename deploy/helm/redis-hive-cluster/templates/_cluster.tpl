@@ -102,8 +102,3 @@ resources:
 {{- define "redis-hive-cluster.runningShard" -}}
 {{- lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-0" (include "redis-hive.fullname" .)) | toJson -}}
 {{- end -}}
-
-{{/* The `spec` of each claim. The class of `global` does not count: the claims of a running cluster cannot change. */}}
-{{- define "redis-hive-cluster.claim" -}}
-{{- include "redis-hive.claim" (dict "Values" (dict "persistence" .Values.persistence "global" dict)) -}}
-{{- end -}}

@@ -8,6 +8,8 @@ kind: ConfigMap
 metadata:
   {{- include "redis-hive.metadata" (dict "root" .) | nindent 2 }}
 data:
+  # The check before a rollback reads this.
+  helm-volumes: {{ include "redis-hive.describeClaimTemplates" . | quote }}
   {{- include "redis-hive-cluster.config" . | nindent 2 }}
 ---
 # No checksum covers this one, so a resize restarts no pod.

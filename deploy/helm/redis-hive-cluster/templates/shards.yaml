@@ -22,7 +22,7 @@ spec:
     matchLabels:
       {{- include "redis-hive-cluster.shardLabels" $this | nindent 6 }}
   {{- if $values.persistence.enabled }}
-  {{- include "redis-hive.claimTemplates" (dict "root" $ "set" (print $name $metadata.suffix) "claim" (include "redis-hive-cluster.claim" $)) | nindent 2 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" $ "set" (print $name $metadata.suffix)) | nindent 2 }}
   {{- end }}
   template:
     {{- include "redis-hive-cluster.pod" $this | nindent 4 }}

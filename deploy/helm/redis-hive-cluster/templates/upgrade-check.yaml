@@ -1,5 +1,5 @@
 {{- include "redis-hive.defaults" . }}
-{{- /* Takes a dict: root, checksRollout. */}}
+{{- /* Takes a dict: root, action, checksRollout. */}}
 {{- define "redis-hive-cluster.checkSpec" -}}
 containers:
   - name: check
@@ -15,6 +15,9 @@ containers:
       - {name: HIVE_BEFORE_ROLLOUT, value: "true"}
       - {name: HIVE_NODES_PER_SHARD, value: {{ int .root.Values.nodesPerShard | quote }}}
     {{- end }}
+  {{- if eq .action "rollback" }}
+  {{- include "redis-hive.volumesCheck" .root | nindent 2 }}
+  {{- end }}
 {{- end }}
 {{- /* Each rollout stops the single node of a shard, and its volume keeps the data. */}}
 {{- $isHarmless := and .Values.persistence.enabled (eq (int .Values.nodesPerShard) 1) }}
@@ -24,6 +27,6 @@ switch the check of the rollout off. It must stay possible after a broken upgrad
 {{- range $action := list "upgrade" "rollback" }}
 ---
 # Fails if the {{ $action }} would lose data. Its log says why.
-{{- $spec := include "redis-hive-cluster.checkSpec" (dict "root" $ "checksRollout" (and $checksRollout (eq $action "upgrade"))) }}
+{{- $spec := include "redis-hive-cluster.checkSpec" (dict "root" $ "action" $action "checksRollout" (and $checksRollout (eq $action "upgrade"))) }}
 {{ include "redis-hive.checkPod" (dict "root" $ "action" $action "spec" $spec) }}
 {{- end }}

@@ -1,7 +1,7 @@
 {{/* What the schema cannot say: values that do not go together. Each refusal names the value and the reason. */}}
 {{- define "redis-hive.checks" -}}
 {{- with include "redis-hive.findings" . }}{{ splitList "\n" . | first | fail }}{{ end -}}
-{{- include "redis-hive.checks.kind" . -}}
+{{- include "redis-hive.checks.changes" . -}}
 {{- include "redis-hive.checks.quorum" . -}}
 {{- include "redis-hive.checks.copies" . -}}
 {{- include "redis-hive.checks.secrets" . -}}
@@ -16,19 +16,6 @@
 {{- include "redis-hive.checks.backup" . -}}
 {{- range $name := list "write" "read" -}}
 {{- include "redis-hive.checks.service" (dict "place" (print "services." $name) "service" (get $.Values.services $name)) -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Helm creates the workload of the other kind and deletes the old one, with all pods and their data. */}}
-{{- define "redis-hive.checks.kind" -}}
-{{- $name := include "redis-hive.fullname" . -}}
-{{- $kind := include "redis-hive.kind" . -}}
-{{- $other := ternary "StatefulSet" "Deployment" (eq $kind "Deployment") -}}
-{{- $old := lookup "apps/v1" $other .Release.Namespace $name -}}
-{{- if and $old (gt (dig "spec" "replicas" 1 $old | int) 0) (not (lookup "apps/v1" $kind .Release.Namespace $name)) -}}
-{{- $advice := "Leave kind out to keep it, or" -}}
-{{- if has .Values.mode (list "durable" "persistent") }}{{ $advice = printf "The %s mode needs a StatefulSet, so first" .Values.mode }}{{ end -}}
-{{- fail (printf "kind: this release has a %s, and Helm would stop all its pods at once, with the data. %s move the pods one at a time: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $other $advice) -}}
 {{- end -}}
 {{- end -}}
 

@@ -3,7 +3,7 @@ has dropped the default below it. Every template begins with this. */}}
 {{- define "redis-hive.defaults" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | fromYaml -}}
 {{- if not $defaults.redis -}}
-{{- fail "files/defaults.yaml is no longer a symbolic link: install the chart of a release, or clone with `git clone --config core.symlinks=true`" -}}
+{{- fail "files/defaults.yaml is no longer a symbolic link: install the chart of a release, or clone with `git clone --config core.symlinks=true`. Flux drops symbolic links from a GitRepository, so give it a packaged chart: docs/reference/installation.md#symbolic-links-in-a-checkout" -}}
 {{- end -}}
 {{- /* The chart redis-hive-cluster shares this file, and differs in a default. */}}
 {{- $defaults = mergeOverwrite $defaults (.Files.Get "files/own-defaults.yaml" | fromYaml) -}}

@@ -3,13 +3,13 @@
 {{/* A quantity in bytes. Takes a dict: name, for the refusal, and quantity. */}}
 {{- define "redis-hive.bytes" -}}
 {{- $text := ternary (int64 .quantity | toString) (toString .quantity) (kindIs "float64" .quantity) -}}
-{{- $number := regexFind `^[0-9]+(\.[0-9]+)?` $text | float64 -}}
-{{- $unit := regexReplaceAll `^[0-9.]+` $text "" -}}
+{{- $number := regexFind `^[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?` $text -}}
+{{- $unit := trimPrefix $number $text -}}
 {{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
 {{- if not (hasKey $units $unit) -}}
 {{- fail (printf "%s: cannot read '%s': write it like 2Gi" .name $text) -}}
 {{- end -}}
-{{- mulf $number (get $units $unit) | floor | int64 -}}
+{{- mulf (float64 $number) (get $units $unit) | floor | int64 -}}
 {{- end -}}
 
 {{/* The maxmemory of redis.config in bytes; empty where there is none. */}}
@@ -32,6 +32,7 @@
 {{- if $given -}}
 {{- $given -}}
 {{- else if gt (int .Values.redis.maxmemoryPercent) 0 -}}
+{{- if not .Values.redis.resources.limits.memory }}{{ fail "redis.maxmemoryPercent: a share of what? Set redis.resources.limits.memory" }}{{ end -}}
 {{- $limit := dict "name" "redis.resources.limits.memory" "quantity" .Values.redis.resources.limits.memory -}}
 {{- mulf (include "redis-hive.bytes" $limit | float64) (divf .Values.redis.maxmemoryPercent 100) | floor | int64 -}}
 {{- else -}}
@@ -53,10 +54,6 @@ and the sidecar of a hive warns when memory runs low. */}}
 {{/* There is room for the data; on the disk also for the file of what a replica receives. */}}
 {{- define "redis-hive.checks.memory" -}}
 {{- $resources := .Values.redis.resources -}}
-{{- $given := include "redis-hive.givenMaxmemory" . -}}
-{{- if and (not $given) (gt (int .Values.redis.maxmemoryPercent) 0) (not (dig "limits" "memory" "" $resources)) -}}
-{{- fail "redis.maxmemoryPercent: a share of what? Set redis.resources.limits.memory" -}}
-{{- end -}}
 {{- $maxmemory := include "redis-hive.maxmemory" . | int64 -}}
 {{- $onDisk := ternary 0 2 .Values.persistence.enabled -}}
 {{- range $place, $times := dict "limits.memory" 1 "requests.ephemeral-storage" $onDisk "limits.ephemeral-storage" $onDisk -}}

@@ -43,7 +43,7 @@ gave, so the mode overrides both. A second call changes nothing. */}}
 {{- fail (printf "kind: the %s mode needs a StatefulSet, because pods vote by name, and the pods of a Deployment have no fixed names. For a new hive, set kind=StatefulSet. Move a running Deployment first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $mode) -}}
 {{- else if eq $values.kind "auto" -}}
 {{- if not (include "redis-hive.seesKubernetes" .) -}}
-{{- fail (printf "kind: the %s mode needs a StatefulSet, and here the chart cannot look at Kubernetes to see what runs (as under Argo CD or `helm template`). If the hive is new or already a StatefulSet, set kind=StatefulSet. If it runs as a Deployment, that change would stop all pods at once and lose the data, so move the pods first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" $mode) -}}
+{{- fail (printf "kind: the %s mode needs a StatefulSet, and here the chart cannot look at Kubernetes to see what runs (as under Argo CD or `helm template`). If the hive is new or already a StatefulSet, set kind=StatefulSet. If it runs as a Deployment, that change would stop all pods at once and lose the data, so move the pods first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset. To preview with Helm or helm-diff, add --dry-run=server, and with helmfile --diff-args=--dry-run=server" $mode) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -1,12 +1,14 @@
 {{/* The Secrets for which the pods wait, and how to create them. */}}
 {{- define "redis-hive.notes.secrets" -}}
 {{- $name := include "redis-hive.fullname" . -}}
-{{ if .Values.auth.generate }}
-The password is in the Secret {{ $name }}, which no upgrade, rollback or uninstall changes. To print the password:
+{{- $secret := include "redis-hive.secretName" . -}}
+{{- $isProvided := and .Values.auth.enabled (not .Values.auth.redisPassword) -}}
+{{ if or .Values.auth.generate (and $isProvided (lookup "v1" "Secret" .Release.Namespace $secret)) }}
+The password is in the Secret {{ $secret }}{{ if .Values.auth.generate }}, which no upgrade, rollback or uninstall changes{{ end }}. To print the password:
 
-  kubectl get secret {{ $name }} --namespace {{ .Release.Namespace }} --output 'jsonpath={.data.{{ replace "." "\\." .Values.auth.keys.redisPassword }}}' | base64 --decode | head -n 1
-{{ else if and .Values.auth.enabled (not .Values.auth.redisPassword) }}
-The pods start once the Secret {{ include "redis-hive.secretName" . }} exists. If you have not created it yet, run:
+  kubectl get secret {{ $secret }} --namespace {{ .Release.Namespace }} --output 'jsonpath={.data.{{ replace "." "\\." .Values.auth.keys.redisPassword }}}' | base64 --decode | head -n 1
+{{ else if $isProvided }}
+The pods start once the Secret {{ $secret }} exists. If you have not created it yet, run:
 
   umask 077
   printf %s "$(openssl rand -hex 32)" >redis-password
@@ -14,7 +16,7 @@ The pods start once the Secret {{ include "redis-hive.secretName" . }} exists. I
 {{- if and .Values.exporter.enabled (include "redis-hive.exporterPasswordsKey" .) }}
   printf '{"{{ include "redis-hive.exporterTarget" . }}": "%s"}' "$(cat redis-password)" >exporter-passwords
 {{- end }}
-  kubectl create secret generic {{ include "redis-hive.secretName" . }} --namespace {{ .Release.Namespace }} \
+  kubectl create secret generic {{ $secret }} --namespace {{ .Release.Namespace }} \
     --from-file={{ .Values.auth.keys.redisPassword }}=redis-password \
 {{- if ne .Values.auth.keys.redisPassword "application-password" }}
     --from-file=application-password=redis-password \

@@ -1,8 +1,9 @@
 {{/* A volume for each data pod. */}}
 
-{{/* The `spec` of each claim. */}}
+{{/* The `spec` of each claim. A cluster ignores the class of `global`, because its running claims could not change to it. */}}
 {{- define "redis-hive.claim" -}}
-{{- $class := coalesce .Values.persistence.storageClass .Values.global.defaultStorageClass .Values.global.storageClass -}}
+{{- $global := empty .Values.shards | ternary .Values.global dict -}}
+{{- $class := coalesce .Values.persistence.storageClass $global.defaultStorageClass $global.storageClass -}}
 accessModes: [ReadWriteOnce]
 resources:
   requests:
@@ -13,7 +14,7 @@ storageClassName: {{ ternary "" . (eq (toString .) "-") | quote }}
 {{- end -}}
 
 {{/* The fields of the StatefulSet. A claim template can never change, so it has none of the labels that may. Takes a dict:
-root, set (the name of the StatefulSet), and claim, its `spec` as text. */}}
+root, and set, the name of the StatefulSet. */}}
 {{- define "redis-hive.claimTemplates" -}}
 {{- if semverCompare ">=1.27.0-0" .root.Capabilities.KubeVersion.Version -}}
 persistentVolumeClaimRetentionPolicy:
@@ -25,7 +26,7 @@ volumeClaimTemplates:
     metadata:
       {{- include "redis-hive.claimMetadata" . | nindent 6 }}
     spec:
-      {{- .claim | nindent 6 }}
+      {{- include "redis-hive.claim" .root | nindent 6 }}
 {{- end -}}
 
 {{/* A running StatefulSet keeps the labels and annotations of its claim template, because Kubernetes would refuse a change only
@@ -65,6 +66,44 @@ no volumes
 {{- end -}}
 {{- end -}}
 
+{{/* The same for the claims that the values give. */}}
+{{- define "redis-hive.describeVolumes" -}}
+{{- and .Values.persistence.enabled (include "redis-hive.claim" . | fromYaml) | include "redis-hive.describeClaim" -}}
+{{- end -}}
+
+{{/* All that Kubernetes cannot change in the claim templates, in words. */}}
+{{- define "redis-hive.describeClaimTemplates" -}}
+{{- include "redis-hive.describeVolumes" . -}}
+{{- $set := include "redis-hive.workloadNames" . | fromJsonArray | first -}}
+{{- with and .Values.persistence.enabled (omit (include "redis-hive.claimMetadata" (dict "root" . "set" $set) | fromYaml) "name") }} with {{ toJson . }}{{ end -}}
+{{- end -}}
+
+{{/* The beginning of a command that changes the volumes. */}}
+{{- define "redis-hive.changeVolumes" -}}
+deploy/kubernetes/change-volumes -n {{ .Release.Namespace }} {{ include "redis-hive.fullname" . }}
+{{- end -}}
+
+{{/* A container for the check before a rollback. Helm would restore the old configuration, and only then fail at the claim
+templates. It renders nothing for a rollback, so the kubelet reads the present volumes from the release's ConfigMap. */}}
+{{- define "redis-hive.volumesCheck" -}}
+- name: volumes
+  {{- include "redis-hive.imageLines" (dict "image" .Values.redis.image) | nindent 2 }}
+  command:
+    - /bin/sh
+    - -c
+    - |
+      [ "${PRESENT:-$WANTED}" != "$WANTED" ] || exit 0
+      echo "The pods have $PRESENT, and a rollback cannot change that to $WANTED, so nothing was changed." \
+        "Undo your change with helm upgrade instead: docs/operate/volumes.md#no-rollback-across-a-change-of-the-volumes" >&2
+      exit 1
+  env:
+    - {name: WANTED, value: {{ include "redis-hive.describeClaimTemplates" . | quote }}}
+    - {name: PRESENT, valueFrom: {configMapKeyRef: {name: {{ include "redis-hive.fullname" . | quote }}, key: helm-volumes, optional: true}}}
+  resources:
+    {{- toYaml .Values.test.resources | nindent 4 }}
+  {{- include "redis-hive.containerSecurity" . | nindent 2 }}
+{{- end -}}
+
 {{- define "redis-hive.volumeBytes" -}}
 {{- include "redis-hive.bytes" (dict "name" "persistence.size" "quantity" .Values.persistence.size) -}}
 {{- end -}}
@@ -77,6 +116,14 @@ eight times maxmemory, at least {{ div (add $advised 1048575) 1048576 }}Mi
 {{- end -}}
 {{- end -}}
 
+{{/* One line for the notes; empty if the volumes are large enough. */}}
+{{- define "redis-hive.warnings.volumes" -}}
+{{- with and .Values.persistence.enabled (include "redis-hive.advisedVolume" .) -}}
+{{- $flag := include "redis-hive.setFlag" (list $ (print "persistence.size=" (splitList " " . | last))) -}}
+persistence.size is {{ $.Values.persistence.size }}, which a full Redis can fill after a crash. Give {{ . }}. Once all pods are ready, run: {{ include "redis-hive.changeVolumes" $ }} helm upgrade {{ $.Release.Name }} CHART --namespace {{ $.Release.Namespace }} --reuse-values {{ $flag }}
+{{- end -}}
+{{- end -}}
+
 {{/* Not empty below half of the advised size. Hives run with that half, and without `lookup`, as under Argo CD, they look like
 new ones. So they only get a warning. */}}
 {{- define "redis-hive.volumeIsTooSmall" -}}
@@ -84,9 +131,7 @@ new ones. So they only get a warning. */}}
 {{- end -}}
 
 {{- define "redis-hive.checks.persistence" -}}
-{{- $claim := dict -}}
 {{- if .Values.persistence.enabled -}}
-{{- $claim = include "redis-hive.claim" . | fromYaml -}}
 {{- if eq (include "redis-hive.kind" .) "Deployment" -}}
 {{- fail "persistence.enabled: only the pods of a StatefulSet keep their volumes. Move a running hive first: docs/operate/upgrade.md#from-a-deployment-to-a-statefulset" -}}
 {{- else if not (include "redis-hive.members" .) -}}
@@ -96,27 +141,19 @@ new ones. So they only get a warning. */}}
 {{- if and (include "redis-hive.volumeIsTooSmall" .) (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .))) -}}
 {{- fail (printf "persistence.size: %s is too little for two append-only files, a full sync and a rescued copy: give %s" .Values.persistence.size (include "redis-hive.advisedVolume" .)) -}}
 {{- end -}}
-{{- include "redis-hive.checks.claimOwner" (dict "root" . "sets" (list (include "redis-hive.fullname" .)) "replicas" .Values.replicas) -}}
-{{- end -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redis-hive.fullname" .) -}}
-{{- $old := dig "spec" "volumeClaimTemplates" list . | first | default dict | dig "spec" dict | include "redis-hive.describeClaim" -}}
-{{- $new := include "redis-hive.describeClaim" $claim -}}
-{{- if ne $old $new -}}
-{{- fail (printf "persistence: the hive has %s, and Kubernetes cannot change that to %s in an upgrade. If you did not mean to change the volumes, repeat the `mode` and `persistence` that `helm get values` shows. Otherwise run this upgrade through deploy/kubernetes/change-volumes: docs/operate/volumes.md" $old $new) -}}
-{{- end -}}
+{{- include "redis-hive.checks.claimOwner" . -}}
 {{- end -}}
 {{- end -}}
 
 {{/* Names are cut to 44 characters, so two releases can get the same claims. Kubernetes labels a claim with the selector of
-the StatefulSet that created it. Claims that the release uses already are left alone, so that it can still be upgraded.
-Takes a dict: root, sets (the names of the StatefulSets), replicas. */}}
+the StatefulSet that created it. Claims that the release uses already are left alone, so that it can still be upgraded. */}}
 {{- define "redis-hive.checks.claimOwner" -}}
-{{- $release := .root.Release -}}
+{{- $release := .Release -}}
 {{- $new := list -}}
-{{- range $set := .sets -}}
+{{- range $set := include "redis-hive.workloadNames" . | fromJsonArray -}}
 {{- $running := lookup "apps/v1" "StatefulSet" $release.Namespace $set | dig "spec" dict -}}
 {{- $used := empty $running.volumeClaimTemplates | ternary 0 (int $running.replicas) -}}
-{{- range untilStep $used (int $.replicas) 1 }}{{ $new = append $new (printf "data-%s-%d" $set .) }}{{ end -}}
+{{- range untilStep $used ($.Values.nodesPerShard | default $.Values.replicas | int) 1 }}{{ $new = append $new (printf "data-%s-%d" $set .) }}{{ end -}}
 {{- end -}}
 {{- $foreign := list }}{{ $owners := list -}}
 {{- if $new -}}

@@ -11,7 +11,7 @@
 {{- else if or $auth.redisPassword $auth.hiveSecret -}}
 {{- fail "auth.generate: auth.redisPassword and auth.hiveSecret already give the contents of the Secret. Set auth.generate=false to use them" -}}
 {{- else if not (include "redis-hive.seesKubernetes" .) -}}
-{{- fail (printf "auth.generate: here the chart cannot look at Kubernetes to see whether the Secret %s exists (as under Argo CD or `helm template`), so every run would replace the passwords. Set auth.generate=false, which keeps an existing Secret, and create the Secret yourself if there is none: docs/start/install.md#create-the-secret. To preview a Helm installation, use --dry-run=server" $name) -}}
+{{- fail (printf "auth.generate: here the chart cannot look at Kubernetes to see whether the Secret %s exists (as under Argo CD or `helm template`), so every run would replace the passwords. Set auth.generate=false, which keeps an existing Secret, and create the Secret yourself if there is none: docs/start/install.md#create-the-secret. To preview with Helm or helm-diff, add --dry-run=server, and with helmfile --diff-args=--dry-run=server" $name) -}}
 {{- end -}}
 {{- with lookup "v1" "Secret" $namespace $name -}}
 {{- /* Helm deletes an object that the last revision had and the new one has not. */ -}}

@@ -13,7 +13,7 @@ spec:
   minReadySeconds: {{ int $values.minReadySeconds }}
   {{- include (ternary "redis-hive.statefulSet" "redis-hive.strategy" (eq $kind "StatefulSet")) . | nindent 2 }}
   {{- if $values.persistence.enabled }}
-  {{- include "redis-hive.claimTemplates" (dict "root" . "set" (include "redis-hive.fullname" .) "claim" (include "redis-hive.claim" .)) | nindent 2 }}
+  {{- include "redis-hive.claimTemplates" (dict "root" . "set" (include "redis-hive.fullname" .)) | nindent 2 }}
   {{- end }}
   selector:
     matchLabels:

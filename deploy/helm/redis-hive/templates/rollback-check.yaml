@@ -23,6 +23,7 @@ containers:
     resources:
       {{- toYaml .Values.test.resources | nindent 6 }}
     {{- include "redis-hive.containerSecurity" . | nindent 4 }}
+  {{- include "redis-hive.volumesCheck" . | nindent 2 }}
 {{- end }}
 {{- if include "redis-hive.checksRollback" . }}
 # Fails if a rollback to this revision would leave the hive without a leader. Its log says what to do.

@@ -14,13 +14,15 @@ use crate::kustomize;
 use crate::kustomize::{Rendered, applied_overlays};
 use crate::objects::{config_map, of_kind, parse_yaml, without_hash};
 
-/// Labels and annotations that only the chart sets. The checksums restart the pods when a ConfigMap
-/// changes, which kustomize does with a hash in the ConfigMap's name.
-const HELM_ONLY_KEYS: [&str; 5] = [
+/// Labels, annotations and keys that only the chart sets. The checksums restart the pods when a
+/// ConfigMap changes, which kustomize does with a hash in the ConfigMap's name.
+const HELM_ONLY_KEYS: [&str; 7] = [
     "app.kubernetes.io/managed-by",
     "app.kubernetes.io/version",
     "checksum/config",
     "checksum/settings",
+    "helm-mode",
+    "helm-volumes",
     "helm.sh/chart",
 ];
 

@@ -41,7 +41,12 @@ fn a_mode_renders_the_same_as_its_values() {
                     KUBE_VERSION,
                 )
             };
-            assert!(render(&format!("mode: {mode}")) == render(values), "{mode}, {shared}");
+            assert!(
+                render(&format!("mode: {mode}"))
+                    .replace(&format!("helm-mode: {mode:?}"), "helm-mode: \"\"")
+                    == render(values),
+                "{mode}, {shared}"
+            );
         }
         let [named, plain] =
             ["mode: available", "{}"].map(|it| render_chart(&helm, it, KUBE_VERSION));
@@ -86,7 +91,8 @@ fn only_change_volumes_enters_or_leaves_the_persistent_mode() {
         let refusal = upgrade(existing_object("statefulsets", RELEASE, set), values);
         assert_refused(refusal, "change-volumes");
         // The script leaves only the pods.
-        let manifests = upgrade(existing_object("pods", "redis-hive-0", json!({})), values);
+        let manifests =
+            upgrade(existing_object("pods", "redis-hive-0", json!({"spec": {}})), values);
         assert!(manifests.unwrap().contains("\nkind: StatefulSet\n"), "{values}");
     }
 }

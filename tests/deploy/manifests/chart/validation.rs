@@ -118,7 +118,6 @@ const CONFLICTING_VALUES: &[&str] = &[
     "networkPolicy: {extraIngress: [{from: [{namespaceSelector: }]}]}",
     "applicationProxies: {enabled: true, from: [{podSelector: }]}",
     "redis: {maxmemoryPercent: 50, resources: {limits: {memory: null}}}",
-    "redis: {maxmemoryPercent: 50, resources: {limits: {memory: '1e9'}}}",
     "redis: {resources: {requests: {ephemeral-storage: 32Gi}, limits: {memory: 16Gi}}}",
     "redis: {resources: {requests: {ephemeral-storage: 1G}, limits: {ephemeral-storage: null}}}",
     "redis: {config: \"maxmemory 1mb\\n 'MaxMemory' 900mb\", resources: {limits: {ephemeral-storage: 1Gi}}}",

@@ -215,8 +215,10 @@ fn a_running_cluster_passes_through_names_between_addresses_and_ports() {
         let running = existing_object("statefulsets", "mine-0", set).into_iter();
         let running = running.chain(existing_object("pods", "mine-2-0", json!({"spec": last_pod})));
         let values = format!("fullnameOverride: mine\n{values}");
+        // These values also differ in TLS.
+        let flag = Some("--set=confirmChange=always".to_owned());
         let result =
-            render_chart_beside(&helm, &cluster_chart_dir(), running.collect(), &values, None);
+            render_chart_beside(&helm, &cluster_chart_dir(), running.collect(), &values, flag);
         match is_refused {
             true => texts.add(values, refusal(result)),
             false => drop(result.unwrap()),

@@ -9,8 +9,8 @@ use hive_test_support::snapshots::assert_text;
 use serde_json::{Value, json};
 
 use crate::helm::{
-    AS_WITH_A_CLUSTER, KUBE_VERSION, both_helm_versions, chart_dir, cluster_chart_dir, newest_helm,
-    refusal, template,
+    AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, both_helm_versions, chart_dir, cluster_chart_dir,
+    newest_helm, refusal, template,
 };
 use crate::manifests::api_server::{existing_object, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
@@ -103,6 +103,8 @@ fn a_new_installation_must_mount_all_old_claims() {
     let claims = names.map(|name| {
         let mut claim = existing_object("persistentvolumeclaims", name, json!({})).unwrap();
         claim["metadata"]["labels"]["redis-hive/shard"] = "0".into();
+        claim["metadata"]["labels"]["app.kubernetes.io/instance"] =
+            if name.contains("too") { "other" } else { RELEASE }.into();
         claim
     });
     // This one belongs to a hive with the name mine-9.

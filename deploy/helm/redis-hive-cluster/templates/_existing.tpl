@@ -1,0 +1,1 @@
+../../redis-hive/templates/_existing.tpl
