@@ -11,11 +11,17 @@ use super::path_with;
 
 /// Files stand for objects: `statefulset` holds its claim templates, `hive-N` is the claim of a
 /// pod, and `down` means that a member is missing. The folder `shards` has the StatefulSets of a
-/// cluster. Changes and waits are logged to `calls`.
+/// cluster. `size` is the size in the claim templates. Claims have 8Gi, and can be patched with
+/// `expandable`, after which they have `capacity`. Changes and waits are logged to `calls`.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh
-case $1 in delete | create | wait | rollout) echo "$1 $2" >>calls ;; esac
+case $1 in delete | create | patch | wait | rollout) echo "$1 $2" >>calls ;; esac
 case "$*" in
     exec*) [ ! -e down ] ;;
+    "get statefulset/"*storage*) [ ! -e size ] || cat size ;;
+    "get statefulset/hive-"*replicas*) echo 1 ;;
+    "get pvc/"*capacity*) if [ -e capacity ] && grep -q "$2" calls; then cat capacity; else echo 8Gi; fi ;;
+    "get pvc/"*) echo 8Gi ;;
+    patch*) [ -e expandable ] ;;
     "get statefulset/hive") [ -e statefulset ] ;;
     "get statefulset/hive"*replicas*) [ ! -e statefulset ] || echo 3 ;;
     "get statefulset/hive"*Templates*) cat statefulset ;;
@@ -41,6 +47,7 @@ const SWITCH_OFF: &str = ": >statefulset";
 fn change_volumes(setup: &str, command: &str) -> (Option<i32>, String, String) {
     let dir = temp_dir();
     write_script(&dir.join("kubectl"), FAKE_KUBECTL);
+    write_script(&dir.join("sleep"), "#!/bin/sh\n");
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!(r#": >calls; {setup}; exec "$0" hive sh -c "$1""#)]);
     shell.arg(repo_root().join("deploy/kubernetes/change-volumes")).arg(command);
@@ -106,5 +113,27 @@ fn the_pods_of_a_cluster_stay_and_each_shard_ends_with_a_statefulset() {
     ] {
         let (code, calls, output) = change_volumes(setup, command);
         assert_eq!((code, calls), (Some(expected_code), expected_calls), "{output}");
+    }
+}
+
+#[test]
+fn the_script_succeeds_only_if_every_claim_has_the_new_size() {
+    let shards = "mkdir -p shards; touch shards/hive-0 shards/hive-1 shards/hive-2";
+    for running in [&format!("{SWITCH_ON}; touch hive-0 hive-1 hive-2"), shards] {
+        for (size, storage, expected) in [
+            ("24Gi", "touch expandable; echo 1Ti >capacity", (0, 3)),
+            ("9e9", "touch expandable", (75, 3)),
+            ("24Gi", ":", (69, 1)),
+            ("8192Mi", ":", (0, 0)),
+            ("8500M", ":", (0, 0)),
+        ] {
+            let setup = format!("{running}; {storage}; echo {size} >size");
+            let (code, calls, output) = change_volumes(&setup, running);
+            assert_eq!(
+                (code.unwrap(), calls.matches("patch").count()),
+                expected,
+                "{setup}: {output}"
+            );
+        }
     }
 }
