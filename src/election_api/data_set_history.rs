@@ -22,6 +22,9 @@ pub struct DataSetHistory {
     /// With `--sync-replicas`: the highest rank that enough copies for a confirmed write have reported.
     pub replicated_term: Term,
     pub replicated_offset: u64,
+    /// When a node without `--sync-replicas` joined nodes that confirmed writes. Like a loss, it is
+    /// forgotten after [`LOSS_REPORT_PERIOD`].
+    pub mode_lowered_at: Option<WallTime>,
 }
 
 string_enum! {

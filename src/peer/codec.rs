@@ -532,6 +532,7 @@ wire!(WireDataSetHistory is DataSetHistory {
     keys: u64,
     replicated_term: u64,
     replicated_offset: u64,
+    mode_lowered_at: Option<u64>,
 });
 
 tags!(DataOrigin as "origin" { Unknown = 1, Empty = 2, Adopted = 3, Backup = 4, Import = 5 });

@@ -30,7 +30,7 @@ use crate::client::{
 use crate::client_load::{CLIENT_COUNT_INTERVAL, ClientMemory, count_clients};
 use crate::diagnostics::RedisClientCounts;
 use crate::failing_full_syncs::ResyncSupervisor;
-use crate::info::{DatasetSizeFilter, RedisInfo, classify_reply};
+use crate::info::{DatasetSizeFilter, RedisInfo, UnusableReason, classify_reply};
 use crate::rdb::{RescueDirectory, RescueTask};
 use crate::restarts::Restarts;
 use crate::settings::checks::{LastSettingsCheck, check_settings};
@@ -254,6 +254,13 @@ impl ConnectionTask {
         }
     }
 
+    fn record_peer_connection(&self, fault: Option<&UnusableReason>) {
+        if !self.context.is_local() {
+            let TaskContext { registry, connector, .. } = &self.context;
+            registry.record_peer_connection(&connector.endpoint, fault);
+        }
+    }
+
     /// Reports the state of Redis according to its reply to `INFO`, which may be an error or a
     /// disconnect. Returns the time until the next poll.
     async fn handle_info_reply(&mut self, mut reply: RedisReply, queried_at: Instant) -> Duration {
@@ -266,6 +273,9 @@ impl ConnectionTask {
             if !self.near_max_clients {
                 self.context.report_state_throttled(RedisState::Silent).await;
                 self.publish_connection_problem(Code::RedisCloses);
+                let reason = "it closes every connection, as it does if it needs TLS and the \
+                              sidecar has no --redis-tls";
+                self.record_peer_connection(Some(&(Code::RedisTls, reason.to_owned())));
                 return self.context.heartbeat / 4;
             }
             // Over TLS, a Redis that has reached `maxclients` closes a new connection without an
@@ -275,10 +285,7 @@ impl ConnectionTask {
             self.consecutive_disconnects = 0;
         }
         let (state, info, unusable) = classify_reply(&reply);
-        if !self.context.is_local() {
-            let TaskContext { registry, connector, .. } = &self.context;
-            registry.record_peer_connection(&connector.endpoint, unusable.as_ref());
-        }
+        self.record_peer_connection(unusable.as_ref());
         if let Some(info) = info {
             return self.handle_info(info, queried_at).await;
         }

@@ -144,7 +144,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterOtherSecret "cluster-other-secret" Risk
         says "the sidecar at an address has another secret"
         means "Sidecars with different secrets ignore each other, so each treats the other pod as missing. The data is untouched, but a restart or a failover in that shard may get stuck."
-        advice ["If the secret has just been changed, wait two minutes, because it does not reach all pods at the same time.",
+        advice [CHECK_VALUES,
+            "If the secret has just been changed, wait two minutes, because it does not reach all pods at the same time.",
             "If the problem stays, the pods read different files in `--secret-file`, which on Kubernetes means different Secrets. Put the same value into both. The sidecars read it without a restart."]
         see "operate/rotation.md#a-new-secret-of-the-nodes"
         because ClusterRolloutStuck;
@@ -209,7 +210,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
     ClusterLinkRefused "cluster-link-refused" Risk
         says "this replica cannot log in at its master, because of its password or of TLS"
         means "This replica receives no data, so it cannot take over if its master fails. The data on the master is not affected."
-        advice ["Read in the log of the replica whether the password or the certificate is rejected:",
+        advice [CHECK_VALUES,
+            "Read in the log of the replica whether the password or the certificate is rejected:",
             "$ {redis log}",
             "Correct the password file or the certificate. On Kubernetes, they come from Secrets. The first password in the file must be one that the master accepts now. Do not restart the master until the replica is in sync.",
             "While the master is running, restart the replica, because Redis reads that password only when it starts:",

@@ -14,6 +14,7 @@ use hive_election_api::{
 use crate::awaited_disks::{awaited_disks_problem, awaited_members_problem};
 use crate::problem::{Code, Problem};
 use crate::stored_copies::stored_copy_problems;
+use crate::time::format_minute;
 use crate::{StandbyStatus, format_timestamp};
 
 /// Clocks that differ by this much are reported, because the logs of the nodes become hard to
@@ -96,6 +97,13 @@ impl HiveSettings {
         problems.extend(copy_problems(&instances, view, &replaced, is_standby));
         problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
         problems.extend(absent_member_problems(view, self.requirements));
+        problems.extend(self.second_workload_problem(view));
+        let lowered_at = view.history.and_then(|history| history.mode_lowered_at);
+        problems.extend(
+            lowered_at.map(|at| {
+                Problem::new(Code::ModeLowered, &[&format_minute(&format_timestamp(at.0))])
+            }),
+        );
         problems.extend(view.sync.filter(|sync| !sync.in_force).map(sync_pending_problem));
         problems.extend(machine_problems(view, &self.machine, self.requirements));
         problems.extend(silent_node_problems(view, &replaced));
@@ -104,6 +112,20 @@ impl HiveSettings {
         problems.extend(clock_skew_problem(view, me));
         problems.extend(version_problems(view, &instances));
         problems
+    }
+
+    /// Reports pods that have no member list and are on none. A move from a Deployment to a StatefulSet
+    /// has such pods too, but never more pods than members.
+    fn second_workload_problem(&self, view: &ElectionStatus) -> Option<Problem> {
+        let peers = || view.peers.iter().filter(|peer| peer.reachable && !peer.stopping);
+        let mut pods = peers().filter(|peer| !peer.place.pod.is_empty());
+        let list = &pods.find(|peer| !peer.membership.members.is_empty())?.membership;
+        let own = (!view.stopping).then_some((&self.member_name, self.requirements.members));
+        let nodes = peers().map(|it| (&it.membership.name, it.membership.members.len()));
+        let nodes: Vec<_> = nodes.chain(own).collect();
+        let extra = nodes.iter().filter(|(name, members)| *members == 0 && !list.lists(name));
+        let (name, _) = extra.min().filter(|_| nodes.len() > list.members.len())?;
+        Some(Problem::new(Code::SecondWorkload, &[name]))
     }
 
     /// How many replicas the hive should have, including those of missing nodes.

@@ -208,8 +208,8 @@ pub fn sort_by_cause(problems: Vec<Problem>) -> Vec<DiagnosedProblem> {
 impl Code {
     /// Whether this is still reported for a while after its cause has ended.
     pub(crate) fn is_recent_event(self) -> bool {
-        use Code::{ClientMemory, ClusterDataLost, DataLost, RedisRestarts};
-        matches!(self, DataLost | ClusterDataLost | RedisRestarts | ClientMemory)
+        use Code::{ClientMemory, ClusterDataLost, DataLost, ModeLowered, RedisRestarts};
+        matches!(self, DataLost | ClusterDataLost | ModeLowered | RedisRestarts | ClientMemory)
     }
 }
 

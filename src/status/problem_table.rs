@@ -87,6 +87,8 @@ const LEAVE_PROTECTED_MODE: &str = "\
     $ {redis-cli: CONFIG SET protected-mode no}
     Once the replicas are in sync, make that permanent with the Redis option `--protected-mode no`.
     Plan to set a password later, in `requirepass` or in the ACL file. Setting one now would lock out the sidecars and your applications.";
+const CHECK_VALUES: &str = "\
+    [kubernetes] If this began with a sync or an apply of the chart, check whether it has lost values, such as those for TLS, the password or the memory. If so, delete no pod that works, and apply the complete values again (docs/operate/forgotten-values.md).";
 const CHECK_BUS: &str = "\
     If all pods are running, check that no firewall or NetworkPolicy blocks the port of the cluster bus between them. This command prints that port:
     [here] $ {redis-hive} check";
@@ -144,7 +146,7 @@ with_cluster_problems! {
         advice ["Wait a few seconds, because an election normally takes no longer. If there is still no leader, look for pods that are down:",
             "$ {list}",
             "Do not restart running pods, because their memory may hold the only copy of the data."]
-        because HandedOver LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupNotDownloaded BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
+        because HandedOver SecondWorkload LineageConflict StartsSoon WaitsForDisks DisksUnranked NoQuorum WaitsForMembers NoCopies WaitsForDns WaitsForNode OtherBackups BackupNotDownloaded BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin WritesUnrecorded NotRecorded DiskSlow LinkCut;
     HandedOver "handed-over" Outage
         says "another hive has taken over the data of this one"
         means "The data was moved to another hive, by an import or by the promotion of a standby site. This hive now refuses all clients, so that the two hives cannot accept different writes. It still has its data as of the move."
@@ -183,7 +185,7 @@ with_cluster_problems! {
         says "the leader has lost its quorum: it needs the support of {} sidecars, including itself"
         means "The leader has stopped forwarding requests to the master, because the sidecars that it cannot reach might elect a second master. This loses no data, and writes resume when enough sidecars are back."
         advice [RESTORE_QUORUM]
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
+        because SecondWorkload PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
     StartsSoon "starts-soon" Outage
         says "the hive starts by itself {}, without the volume of {}. Available volumes: {}"
         means "All Redis servers had stopped, and are now starting from their volumes. The available volumes are known to have every acknowledged write, so no data is lost. The hive gives the missing pods 30 s to return before it starts without them."
@@ -213,7 +215,7 @@ with_cluster_problems! {
         means "Too few sidecars reach each other to elect a leader, so clients cannot write. This protects the hive against having two masters. The running pods keep their data."
         advice [RESTORE_QUORUM]
         see "operate/troubleshooting.md#a-machine-died"
-        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
+        because SecondWorkload PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf LinkCut MemberUnlisted MemberMissing;
     WaitsForMembers "waits-for-members" Outage
         says "the hive waits for {}: {}{}"
         means "Writes are down, because {pod} does not respond, and it may have acknowledged writes that the running pods are missing. If it comes back with its data, nothing is lost. If you replace it with an empty pod, writes resume too, but whatever only {pod} had is lost."
@@ -243,7 +245,7 @@ with_cluster_problems! {
             "$ {list}",
             "If all pods are running, wait until the replicas have copied the data."]
         see "reference/guarantees.md#--sync-replicas"
-        because NoLeader MastersDie WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
+        because SecondWorkload NoLeader MastersDie WaitsForMembers MemberTwice SyncQueued NodeSilent NodeDeaf LinkCut SyncRights CopySkips RedisSilent RedisIsolated DataFlushed CopyBehind MemberMissing;
     WritesUnconfirmed "writes-unconfirmed" Outage
         says "no replica has confirmed the writes of the clients of {} for {} s"
         means "In the durable and persistent modes, a write is acknowledged only after a replica has confirmed it. After `--hold-timeout`, clients get the error `-UNCONFIRMED`, which means that their write may or may not survive. Writes that were acknowledged earlier are not affected."
@@ -273,7 +275,8 @@ with_cluster_problems! {
     MemoryFull "memory-full" Outage
         says "Redis has reached maxmemory: it refuses writes with OOM"
         means "Clients can read and delete keys, but cannot add data. No data is lost. A failover would not help, because the replicas hold the same data."
-        advice ["[kubernetes] Delete keys that you no longer need, or raise the chart value `redis.resources.limits.memory` and upgrade the release. `maxmemory` grows with that limit, unless `redis.config` sets it. Do not raise `maxmemory` alone, because Redis needs the remaining memory for a full sync.",
+        advice [CHECK_VALUES,
+            "[kubernetes] Delete keys that you no longer need, or raise the chart value `redis.resources.limits.memory` and upgrade the release. `maxmemory` grows with that limit, unless `redis.config` sets it. Do not raise `maxmemory` alone, because Redis needs the remaining memory for a full sync.",
             "[elsewhere] Delete keys that you no longer need, or raise `maxmemory` on every Redis. Keep it at half of the available memory, because Redis needs the rest for a full sync."]
         see "start/production.md#size-the-memory";
     WaitsForDns "waits-for-dns" Outage
@@ -350,6 +353,21 @@ with_cluster_problems! {
             "Find out why the Redis servers have ended, so that it does not happen again:",
             "$ {last exits}"]
         see "operate/restore.md#status-reports-a-loss";
+    SecondWorkload "second-workload" Risk
+        says "pods without the hive's settings, such as {}, run beside its voting pods"
+        means "The chart was probably applied without its values, which has started a Deployment beside the StatefulSet. The extra pods have no quorum, so writes can stop, or be acknowledged without a replica. This does not end by itself."
+        advice ["Look for a Deployment and a StatefulSet with the same name. If the Deployment is the older one, stop here, and follow the manual:",
+            "$ {kubectl} get deployments,statefulsets",
+            "Restart no pod of the StatefulSet, because the apply has also replaced its settings. Apply the chart again with your complete values.",
+            "Delete the Deployment, with its name in place of NAME. The pods of the StatefulSet keep the data:",
+            "$ {kubectl} delete deployment NAME"]
+        see "operate/forgotten-values.md#a-deployment-runs-beside-the-statefulset";
+    ModeLowered "mode-lowered" Risk
+        says "the hive began to leave the durable mode at {}: this sidecar has no --sync-replicas"
+        means "Writes no longer wait for a replica, so a crash can lose acknowledged writes. If you did not plan this change, a setting was forgotten in the last rollout. This warning stays for a day, and does not change the exit code of `status`."
+        advice ["If you have changed the mode on purpose, there is nothing to do.",
+            "Otherwise roll out `--sync-replicas`, `--quorum` and `--members` again (chart value `mode`). Check that no other setting is missing."]
+        see "operate/forgotten-values.md#where-the-chart-cannot-see-kubernetes";
     Paused "paused" Risk
         says "failovers are paused until {}"
         means "Someone has paused the hive, usually for maintenance. If the master or its sidecar fails during the pause, no replica takes over, and broken replication is not repaired. The pause itself loses no data."
@@ -554,14 +572,16 @@ with_cluster_problems! {
     PeerLogin "peer-login" Risk
         says "{} cannot log in to the Redis of {}: {}"
         means "These pods have different passwords, users or certificates for Redis, so they cannot replicate from each other. No data is lost yet, but it has fewer copies than it should."
-        advice ["Do not restart the master until a replica is in sync, because it may hold the only copy of the data.",
+        advice [CHECK_VALUES,
+            "Do not restart the master until a replica is in sync, because it may hold the only copy of the data.",
             "If you are changing the password, a step was probably skipped. Add the missing password to every running Redis, as step 1 of the rotation in the manual does.",
             "Otherwise, compare `--redis-password-file`, `--redis-username` and `--redis-ca` of the two sidecars, and use the values of the master for both."]
         see "operate/rotation.md#a-new-password";
     RedisIsolated "redis-isolated" Risk
         says "no other sidecar can connect to the Redis of {}, although it is running"
         means "Other pods cannot replicate from this Redis or forward clients to it. Its data is untouched. This pod is not ready, and its Redis becomes master only if no other Redis can."
-        advice ["Allow connections between all pods of the hive on port 6379.",
+        advice [CHECK_VALUES,
+            "Allow connections between all pods of the hive on port 6379.",
             LIST_POLICIES]
         because PeerLogin;
     CopyRights "copy-rights" Risk
@@ -972,20 +992,23 @@ with_cluster_problems! {
         means "The hive is switching to the durable mode, which takes effect only when all pods run with the new setting. Until then, a failover can still lose the last acknowledged writes."
         advice ["Wait for the rollout to finish. If it is stuck, look for a pod that is down, or that has a different `--sync-replicas`:",
             "$ {list}"]
-        see "reference/guarantees.md#--sync-replicas";
+        see "reference/guarantees.md#--sync-replicas"
+        because SecondWorkload;
     MembersPending "members-pending" Notice
         says "--members is not yet in force: {} has no list"
         means "`--members` lists the pods that may vote, by name. Until every sidecar has that list, votes are counted by IP address, so a replaced pod could vote alongside its successor. This is normal during the rollout that adds the list, and no data is lost."
         advice ["If a rollout is running, wait until it has finished:",
             "$ {list}",
             "Otherwise, give every sidecar the same `--members`."]
-        see "reference/guarantees.md#members";
+        see "reference/guarantees.md#members"
+        because SecondWorkload;
     MemberUnlisted "member-unlisted" Notice
         says "{} ({}) is not listed in --members: it does not count for the quorum"
         means "This pod replicates the data, but has no vote in elections, because its name is not in the list of voting pods (`--members`). This is normal while you add a pod. No data is at risk."
         advice ["Wait for the rollout to finish. If none is running, compare the name in the message with `--members`, and correct the list or the `--member-name` of that sidecar. This command shows the list:",
             "[here] $ {redis-hive} status --all"]
-        see "reference/guarantees.md#members";
+        see "reference/guarantees.md#members"
+        because SecondWorkload;
     ClocksDiffer "clocks-differ" Notice
         says "the clock of {} is {} s ahead of the clock of {}"
         means "Ordinary failovers do not depend on the time of day. But if the pods ever hold unrelated data, for example after one started empty during a network partition, the clocks help decide which data is kept. Logs are also hard to compare."

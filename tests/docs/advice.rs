@@ -16,8 +16,9 @@ const WARNINGS: [Code; 2] = [Code::NoLease, Code::NoQuorum];
 const NOT_FOLLOWED: [Code; 4] =
     [Code::SameMachine, Code::MembersConflict, Code::OtherHistory, Code::LoginEnds];
 
-/// Problems whose commands `tests/incidents` takes from the status, and runs.
-const FOLLOWED_IN_INCIDENTS: [Code; 2] = [Code::DataLost, Code::SyncBufferLimit];
+/// Problems whose commands `tests/incidents` takes from the status, and runs, and a warning, which
+/// `follow_advice` does not see, and whose advice `tests/hive/forgotten_settings.rs` follows.
+const FOLLOWED_ELSEWHERE: [Code; 3] = [Code::DataLost, Code::SyncBufferLimit, Code::ModeLowered];
 
 fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     let changes = |line: &str| match line.split_once("$ ") {
@@ -26,7 +27,7 @@ fn asks_for_a_change(entry: &ProblemInfo) -> bool {
     };
     entry.advice.iter().flat_map(|it| it.lines()).any(changes)
         && !WARNINGS.contains(&entry.code)
-        && !FOLLOWED_IN_INCIDENTS.contains(&entry.code)
+        && !FOLLOWED_ELSEWHERE.contains(&entry.code)
         && !NOT_FOLLOWED.contains(&entry.code)
 }
 

@@ -35,6 +35,7 @@ mod dev;
 mod diagnosis;
 mod dns;
 mod failover;
+mod forgotten_settings;
 mod frozen_nodes;
 mod harmful_clients;
 mod import;

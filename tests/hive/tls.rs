@@ -6,6 +6,7 @@ use std::thread;
 use std::thread::JoinHandle;
 
 use hive_local::nodes::{NodePart, REDIS_PORT};
+use hive_status::problem::Code;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, cert_file_contents,
 };
@@ -23,6 +24,7 @@ use crate::helpers::checks::{
 };
 use crate::helpers::hive::{Hive, LONG_TIMEOUT, QUORUM_FLAGS};
 use crate::helpers::old_server::{assert_cutover_succeeds, wait_until_following};
+use crate::helpers::problems::{wait_for_first_problem, wait_for_problem};
 use crate::helpers::servers::{open, query, query_redis};
 use crate::helpers::switchover::switch_over;
 
@@ -65,6 +67,19 @@ fn client_certificates(ca: &str, identity: &Identity) -> TlsCertificates {
     let (client_cert, client_key) = (identity.cert.clone().into(), identity.key.clone().into());
     let client_tls = Some(ClientTlsConfig { client_cert, client_key });
     TlsCertificates { client_tls, root_cert: Some(ca.as_bytes().to_vec()) }
+}
+
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_node_that_has_lost_its_settings_for_tls_names_them() {
+    let Some((mut hive, mount)) = start_tls_hive(&CertificateAuthority::new("CA")) else { return };
+    hive.delete_pod(3);
+    let (files, options) = (CertFiles::in_dir(mount.dir()), hive.options_mut());
+    options.redis_args.truncate(options.redis_args.len() - files.redis_flags(REDIS_PORT).len());
+    options.sidecar_args.retain(|flag| !files.sidecar_flags().contains(flag));
+    hive.start_with(4, &[], &[]);
+    wait_for_problem(&hive, 4, Code::PeerLogin, "--redis-tls");
+    wait_for_first_problem(&hive, 4, Code::PeerLogin);
 }
 
 #[test]

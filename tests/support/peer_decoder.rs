@@ -238,6 +238,7 @@ impl AnnotatingReader<'_> {
             keys: self.u64(&field("keys"))?,
             replicated_term: self.term(&field("replicated_term"))?,
             replicated_offset: self.u64(&field("replicated_offset"))?,
+            mode_lowered_at: self.option(&field("mode_lowered_at"), Self::u64)?.map(WallTime),
         })
     }
 

@@ -52,10 +52,13 @@ impl HistoryTracker {
             }
         }
         let lost = self.previous.and_then(|previous| find_lost_data_set(facts, &previous, current));
-        let is_recent = |it: &DataLoss| {
-            u128::from(now.0.saturating_sub(it.at.0)) < LOSS_REPORT_PERIOD.as_millis()
-        };
-        current.loss = current.loss.max(lost).filter(is_recent);
+        let is_recent =
+            |at: &WallTime| u128::from(now.0.saturating_sub(at.0)) < LOSS_REPORT_PERIOD.as_millis();
+        current.loss = current.loss.max(lost).filter(|it| is_recent(&it.at));
+        let others_confirm = facts.heartbeats().any(|(_, _, it)| it.sync.tolerated_losses > 0);
+        let lowered_at = current.mode_lowered_at.or(others_confirm.then_some(now));
+        current.mode_lowered_at =
+            lowered_at.filter(|at| is_recent(at) && facts.settings.sync_replicas == 0);
     }
 
     /// Begins another history if this master has another data set. Returns the history that is
@@ -106,6 +109,7 @@ fn merge(own: &mut DataSetHistory, other: &DataSetHistory) {
         let rank = |it: &DataSetHistory| (it.replicated_term, it.replicated_offset);
         (own.replicated_term, own.replicated_offset) = rank(own).max(rank(other));
         own.loss = own.loss.max(other.loss);
+        own.mode_lowered_at = own.mode_lowered_at.max(other.mode_lowered_at);
     }
 }
 

@@ -425,6 +425,7 @@ fn leader_heartbeat() -> Heartbeat {
             keys: 70,
             replicated_term: Term::from_number(3),
             replicated_offset: 4_096,
+            mode_lowered_at: Some(WallTime(1_700_000_000_000)),
         }),
         data_set: Some(hive_election::DataSetState {
             writes: hive_election::WriteLevel::Confirmed,

@@ -179,6 +179,7 @@ impl FrameGenerator {
                 keys: it.u64(),
                 replicated_term: Term::from_number(it.u64()),
                 replicated_offset: it.u64(),
+                mode_lowered_at: it.option(Self::u64).map(WallTime),
             }),
             data_set: self.option(|it| {
                 use hive_election::WriteLevel::{Confirmed, Unwritten, Written};
