@@ -214,6 +214,8 @@ pub struct StatusArgs {
     /// succeeds if no sidecar answers, and only warns about problems that waiting would not fix
     #[arg(long, conflicts_with_all = ["json", "all", "watch"])]
     pub before_rollout: bool,
+    #[command(flatten)]
+    pub retry: RetryArgs,
 }
 
 /// Arguments of `clients`.
@@ -326,11 +328,11 @@ pub struct BackupArgs {
     pub retry: RetryArgs,
 }
 
-/// How long a backup waits for the sidecars.
+/// How long a backup or a check waits for the sidecars.
 #[derive(Args, Clone, Debug)]
 pub struct RetryArgs {
-    /// Keep trying for this long if the sidecars cannot be reached. Some network plugins refuse the
-    /// connections of a new pod for its first seconds
+    /// How long a backup or a check before a rollout keeps trying if the sidecars cannot be reached.
+    /// Some network plugins refuse the connections of a new pod for its first seconds
     #[arg(long, env = "HIVE_RETRY_FOR", value_name = "TIME", default_value = "0s")]
     #[arg(value_parser = |text: &str| parse_duration(text).ok_or("give a time, such as 30s"))]
     pub retry_for: Duration,

@@ -162,19 +162,34 @@ enum ClusterCommand {
         retry: RetryArgs,
     },
     /// Check that the shards you are about to remove have no hash slots, and will not get any. If
-    /// no sidecar answers, the command succeeds without checking
-    CheckDrained {
-        /// Number of shards that remain after the removal
-        #[arg(value_name = "N")]
-        staying: Shard,
-        /// Address or name of the sidecar to ask
-        #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
-        http: String,
-        /// Also fail if a rollout with --nodes-per-shard pods in each shard would stop the only pod
-        /// that has a shard's data
-        #[arg(long, env = "HIVE_BEFORE_ROLLOUT")]
-        before_rollout: bool,
-    },
+    /// no sidecar answers, the command succeeds without checking, unless --present-shards shows
+    /// that a shard would be removed
+    CheckDrained(DrainedArgs),
+}
+
+#[derive(Args, Clone, Debug)]
+struct DrainedArgs {
+    /// Number of shards that remain after the removal
+    #[arg(value_name = "N")]
+    staying: Shard,
+    /// Address or name of the sidecar to ask
+    #[arg(long, env = "HIVE_HTTP", value_name = "ADDR", default_value = "127.0.0.1:6391")]
+    http: String,
+    /// Also fail if a rollout with --nodes-per-shard pods in each shard would stop the only pod
+    /// that has a shard's data
+    #[arg(long, env = "HIVE_BEFORE_ROLLOUT")]
+    before_rollout: bool,
+    /// Number of shards before the removal
+    #[arg(long, env = "HIVE_PRESENT_SHARDS", value_name = "N", default_value_t = 0)]
+    present_shards: Shard,
+    /// Further shards before the removal, which the chart counts separately.
+    #[arg(long, env = "HIVE_DRAINING_SHARDS", default_value_t = 0, hide = true)]
+    draining_shards: Shard,
+    /// The flag of Helm that allows a removal without the check.
+    #[arg(long, env = "HIVE_CONFIRMATION", default_value = "--no-hooks", hide = true)]
+    confirmation: String,
+    #[command(flatten)]
+    retry: RetryArgs,
 }
 
 fn applies(flag: &str) -> bool {
@@ -230,9 +245,7 @@ pub(super) async fn run(
             }
             print_backup(written.map(|(path, _)| path))
         }
-        Some(ClusterCommand::CheckDrained { staying, http, before_rollout }) => {
-            check_drained(http, *staying, before_rollout.then_some(node.nodes_per_shard)).await
-        }
+        Some(ClusterCommand::CheckDrained(args)) => check_drained(args, node.nodes_per_shard).await,
     }
 }
 
@@ -403,15 +416,22 @@ pub(super) fn print_backup(path: anyhow::Result<PathBuf>) -> Result<(), CommandE
     Ok(())
 }
 
-/// A cluster that is down must not keep an upgrade from repairing it, so silence is a success.
-async fn check_drained(
-    http: &str,
-    staying: Shard,
-    nodes_after_rollout: Option<u8>,
-) -> Result<(), CommandError> {
-    let response = match node_api::get_status_for_check(http).await {
+/// A cluster that is down must not keep an upgrade from repairing it, so silence only fails a removal.
+async fn check_drained(args: &DrainedArgs, nodes_per_shard: u8) -> Result<(), CommandError> {
+    let DrainedArgs { staying, ref http, ref confirmation, .. } = *args;
+    let is_removal = args.present_shards.saturating_add(args.draining_shards) > staying;
+    let ask = async || node_api::get_status_for_check(http).await;
+    let response = match node_api::retry_silent(args.retry.retry_for, ask).await {
         Ok(response) => response,
         Err(Unanswered::Dropped(error)) => return Err(error),
+        Err(Unanswered::Silent(reason)) if is_removal => {
+            let error = format!(
+                "{reason}, so shard {staying} may still have keys, and must not be removed. Keep its \
+                 pods (drainingShards) until the cluster answers. Only if you accept losing those \
+                 keys, run Helm again with {confirmation}"
+            );
+            return Err((EXIT_FAILED, error));
+        }
         Err(Unanswered::Silent(reason)) => {
             print_line(&format!("not checked: {reason}"));
             return Ok(());
@@ -419,7 +439,8 @@ async fn check_drained(
     };
     let status: ClusterStatus =
         node_api::parse_json(http, &response).map_err(|reason| (EXIT_FAILED, reason))?;
-    let rollout = || status.find_rollout_obstacle(nodes_after_rollout?.into());
+    let rollout =
+        || status.find_rollout_obstacle(nodes_per_shard.into()).filter(|_| args.before_rollout);
     status
         .find_removal_obstacle(staying)
         .or_else(rollout)

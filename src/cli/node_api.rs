@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_cluster::status::ClusterStatus;
 use hive_http::client;
@@ -81,6 +81,23 @@ pub(super) enum Unanswered {
     /// The connection was accepted and then closed or reset. The nodes may be healthy behind a proxy
     /// that refuses the check, so the check must fail with this error.
     Dropped(CommandError),
+}
+
+/// Repeats a check for `period` while nothing answers it.
+pub(super) async fn retry_silent<T>(
+    period: Duration,
+    check: impl AsyncFn() -> Result<T, Unanswered>,
+) -> Result<T, Unanswered> {
+    let started = Instant::now();
+    loop {
+        match check().await {
+            Err(Unanswered::Silent(reason)) if started.elapsed() < period => {
+                print_line(&format!("trying again: {reason}"));
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Sends `GET /status` to `addr`, for a check before an upgrade or a rollback.

@@ -30,7 +30,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// scripts can test the exit code.
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
     if args.before_rollout {
-        return rollout::check(&args.http).await;
+        return rollout::check(&args.http, args.retry.retry_for).await;
     }
     if args.watch {
         return watch_status(&args).await;

@@ -2,6 +2,7 @@
 //! rollout even while another pod is down, and a hive with a quorum may then have no master.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use hive_status::{Status, StopAdvice};
 use tokio::net::lookup_host;
@@ -10,28 +11,35 @@ use tokio::task::JoinSet;
 use crate::cli::error::{CommandError, EXIT_FAILED};
 use crate::cli::node_api::{
     Unanswered, fetch_cluster_status, get_status_for_check, normalize_addr, parse_json,
+    retry_silent,
 };
 use crate::cli::terminal::{print_line, sanitize};
 
-/// Asks every address of the name, because some may belong to dead pods. Succeeds if all of them
-/// are silent: the rollout may be what repairs the hive.
-pub(super) async fn check(addr: &str) -> Result<(), CommandError> {
+/// Asks every address of the name, because some may belong to dead pods. One node that answers also
+/// reports on the others.
+async fn ask_all(addr: &str) -> Result<Vec<Status>, Unanswered> {
     let mut requests = JoinSet::new();
     for node in lookup_host(normalize_addr(addr)).await.into_iter().flatten() {
         requests.spawn(async move { get_status_for_check(&node.to_string()).await });
     }
-    let (mut responses, mut dropped) = (Vec::<Status>::new(), None);
+    let mut responses = Vec::new();
+    let mut failure = Unanswered::Silent(format!("no node answers at {addr}"));
     for result in requests.join_all().await {
         match result {
-            Ok(response) => responses.extend(parse_json(addr, &response).ok()),
-            Err(Unanswered::Dropped(error)) => dropped = Some(error),
+            Ok(response) => responses.extend(parse_json::<Status>(addr, &response).ok()),
             Err(Unanswered::Silent(_)) => {}
+            Err(dropped) => failure = dropped,
         }
     }
-    // One node that answers also reports on the others.
-    if let Some(error) = dropped.filter(|_| responses.is_empty()) {
-        return Err(error);
-    }
+    if responses.is_empty() { Err(failure) } else { Ok(responses) }
+}
+
+/// Succeeds if all nodes stay silent: the rollout may be what repairs the hive.
+pub(super) async fn check(addr: &str, retry_for: Duration) -> Result<(), CommandError> {
+    let responses = match retry_silent(retry_for, async || ask_all(addr).await).await {
+        Err(Unanswered::Dropped(error)) => return Err(error),
+        answer => answer.unwrap_or_default(),
+    };
     let mut obstacles: Vec<_> = responses.iter().flat_map(obstacles).collect();
     obstacles.sort_by_key(|obstacle| matches!(obstacle, RolloutObstacle::Warning(_)));
     match obstacles.first() {

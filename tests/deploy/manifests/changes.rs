@@ -2,10 +2,11 @@
 //! says so. `tests/slips` tries every forgotten value against a real API server.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use hive_test_support::files::temp_dir;
-use hive_test_support::process::run_command;
+use hive_test_support::process::{combined_output, exe, run_command};
+use hive_test_support::redis_server::unused_address;
 use hive_test_support::snapshots::Texts;
 use serde_json::{Value, json};
 
@@ -203,6 +204,26 @@ fn a_subchart_looks_only_at_its_own_objects_and_names_its_own_values() {
     release.render("", Some(confirmation(&text))).unwrap();
 }
 
+/// Runs a container of a hook, which gets its variables from the `running` objects, and reaches no sidecar.
+fn run_hook(target: &[Value], hook: &str, name: &str, running: &[Value]) -> Output {
+    let pod =
+        of_kind(target, "Pod").find(|it| it["metadata"]["annotations"]["helm.sh/hook"] == hook);
+    let containers = as_slice(&pod.expect("the hook")["spec"]["containers"]);
+    let container = containers.iter().find(|it| it["name"] == name).expect("the container");
+    let variables = as_slice(&container["env"]).iter().filter_map(|variable| {
+        let source = &variable["valueFrom"]["configMapKeyRef"];
+        let map = of_kind(running, "ConfigMap").find(|it| it["metadata"]["name"] == source["name"]);
+        let value = map.map_or(&variable["value"], |it| &it["data"][expect_str(&source["key"])]);
+        Some((expect_str(&variable["name"]), value.as_str()?))
+    });
+    let mut words = as_slice(&container["command"]).iter().map(expect_str);
+    let mut command = Command::new(words.next().map_or_else(exe, PathBuf::from));
+    let args = as_slice(&container["args"]).iter().map(expect_str);
+    command.args(words.chain(args).filter(|it| !it.starts_with("--http")));
+    command.env_clear().envs(variables).env("HIVE_RETRY_FOR", "0s");
+    run_command(command.env("HIVE_HTTP", unused_address().to_string()), b"")
+}
+
 #[test]
 fn a_rollback_across_a_change_of_the_volumes_stops_in_its_hook() {
     let Some(helm) = newest_helm() else { return };
@@ -213,25 +234,36 @@ fn a_rollback_across_a_change_of_the_volumes_stops_in_its_hook() {
             parse_yaml(&template(&helm, &chart, &args, &values).unwrap()).unwrap()
         };
         let target = render("8Gi");
-        let mut containers =
-            of_kind(&target, "Pod").flat_map(|it| as_slice(&it["spec"]["containers"]));
-        let check = containers.find(|it| it["name"] == "volumes").expect("the container");
         // An older chart has no such key in its ConfigMap.
         for (running, expected) in
             [(render("8192Mi"), true), (render("24Gi"), false), (vec![], true)]
         {
-            let variables = as_slice(&check["env"]).iter().filter_map(|variable| {
-                let source = &variable["valueFrom"]["configMapKeyRef"];
-                let map = of_kind(&running, "ConfigMap")
-                    .find(|it| it["metadata"]["name"] == source["name"]);
-                let value =
-                    map.map_or(&variable["value"], |it| &it["data"][expect_str(&source["key"])]);
-                Some((expect_str(&variable["name"]), value.as_str()?))
-            });
-            let words: Vec<_> = as_slice(&check["command"]).iter().map(expect_str).collect();
-            let output = run_command(Command::new(words[0]).args(&words[1..]).envs(variables), b"");
+            let output = run_hook(&target, "pre-rollback", "volumes", &running);
             assert_eq!(output.status.success(), expected, "{output:?}");
         }
+    }
+}
+
+#[test]
+fn a_hook_that_gets_no_answer_allows_a_repair_but_no_removal_of_a_shard() {
+    let draining = "shards: 1, drainingShards: 1";
+    let Some(release) = Release::install(&cluster_chart_dir(), draining) else { return };
+    let as_under_argo_cd =
+        Release { objects: vec![], ..Release::install(&release.chart, draining).unwrap() };
+    for seen in [&release, &as_under_argo_cd] {
+        let run = |values, set: Option<&str>| {
+            let target = parse_yaml(&seen.render(values, set).unwrap()).unwrap();
+            ["pre-upgrade", "pre-rollback"]
+                .map(|hook| run_hook(&target, hook, "check", &release.objects))
+        };
+        let codes = |outputs: &[Output; 2]| outputs.each_ref().map(|it| it.status.code().unwrap());
+        assert_eq!(codes(&run(draining, None)), [0, 0]);
+        let refused = run("shards: 1", None);
+        assert_eq!(codes(&refused), [1, 1]);
+        assert_eq!(
+            codes(&run("shards: 1", Some(confirmation(&combined_output(&refused[0]))))),
+            [0, 1]
+        );
     }
 }
 

@@ -22,6 +22,11 @@ const FIVE: &str = "{quorum: 3, replicas: 5}";
 
 /// Answers one request as a node whose members have these suffixes. Returns its address.
 fn start_node(members: &str, has_leader: bool) -> String {
+    start_node_after(0, members, has_leader)
+}
+
+/// Like [`start_node`], but closes some connections first.
+fn start_node_after(closed: usize, members: &str, has_leader: bool) -> String {
     let example = include_str!("../../support/status.json");
     let mut status: Status = serde_json::from_str(example).expect("the example is a status");
     let listed: Vec<_> = members.split_whitespace().map(|it| format!("redis-hive-{it}")).collect();
@@ -33,6 +38,7 @@ fn start_node(members: &str, has_leader: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("a local address").to_string();
     std::thread::spawn(move || {
+        listener.incoming().take(closed).for_each(drop);
         let (mut stream, _) = listener.accept().expect("a client");
         let lines = BufReader::new(&stream).lines().map_while(Result::ok);
         let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
@@ -44,11 +50,11 @@ fn start_node(members: &str, has_leader: bool) -> String {
 
 /// Runs the hook of the revision with these values. `client` is the image's program for HTTP.
 /// Returns whether it has succeeded, and its output.
-fn run_hook(client: &str, values: &str, nodes: &[String]) -> Option<(bool, String)> {
+fn run_hook(client: &str, values: &str, nodes: &[String], retries: bool) -> Option<(bool, String)> {
     let objects = chart_objects(&newest_helm()?, values, KUBE_VERSION);
     let container = &hook(&objects)["spec"]["containers"][0];
     let programs = temp_dir();
-    for program in [client, "timeout", "cat", "tr", "sed", "wc"] {
+    for program in [client, "timeout", "cat", "tr", "sed", "wc", "date", "sleep"] {
         let link = format!("ln -s \"$(command -v {program})\" {}", programs.display());
         run_for_stdout(Command::new("/bin/sh").args(["-c", &link]), b"");
     }
@@ -57,12 +63,16 @@ fn run_hook(client: &str, values: &str, nodes: &[String]) -> Option<(bool, Strin
     let mut script = Command::new(words[0]);
     script.args(&words[1..]).env_clear().env("PATH", &programs);
     script.envs(variables.map(|it| (expect_str(&it["name"]), expect_str(&it["value"]))));
-    let output = run_command(script.env("NODES", nodes.join(" ")), b"");
+    script.env("NODES", nodes.join(" "));
+    if !retries {
+        script.env("RETRY_SECONDS", "0");
+    }
+    let output = run_command(&mut script, b"");
     Some((output.status.success(), combined_output(&output)))
 }
 
 fn allows_rollback(client: &str, values: &str, nodes: &[String]) -> Option<bool> {
-    let (is_allowed, text) = run_hook(client, values, nodes)?;
+    let (is_allowed, text) = run_hook(client, values, nodes, false)?;
     assert_eq!(text.contains("#undo-a-change-of-the-members"), !is_allowed, "{text}");
     Some(is_allowed)
 }
@@ -120,11 +130,18 @@ fn a_node_that_does_not_answer_neither_stops_nor_skips_the_check() {
 }
 
 #[test]
+fn a_node_that_answers_only_the_third_request_is_checked() {
+    let nodes = [start_node_after(2, "0 1 2 3", true)];
+    let Some((is_allowed, text)) = run_hook("bash", THREE, &nodes, true) else { return };
+    assert!(!is_allowed && text.contains("#undo-a-change-of-the-members"), "{text}");
+}
+
+#[test]
 fn a_mesh_that_drops_the_connections_of_the_hook_stops_the_rollback() {
     for client in ["wget", "bash"].into_iter().filter(|client| has_program(client)) {
         for ending in [Ending::Close, Ending::Reset] {
             let nodes = [unused_address().to_string(), start_dropping_server(ending)];
-            let Some((is_allowed, text)) = run_hook(client, THREE, &nodes) else { return };
+            let Some((is_allowed, text)) = run_hook(client, THREE, &nodes, false) else { return };
             assert!(!is_allowed && text.contains("#in-a-service-mesh"), "{client}: {text}");
         }
     }

@@ -19,3 +19,4 @@ metadata:
   {{- include "redis-hive.metadata" (dict "root" . "suffix" "-shards") | nindent 2 }}
 data:
   shards: {{ int .Values.shards | quote }}
+  draining: {{ int .Values.drainingShards | quote }}

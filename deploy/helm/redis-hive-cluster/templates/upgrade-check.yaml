@@ -9,12 +9,25 @@ containers:
       - check-drained
       - {{ include "redis-hive-cluster.shardCount" .root | quote }}
       - --http={{ include "redis-hive.fullname" .root }}
-    {{- if .checksRollout }}
-    # An older image would refuse the flag, and ignores the variable.
+    # An older image would refuse these as flags, and ignores the variables.
     env:
+      {{- if .checksRollout }}
       - {name: HIVE_BEFORE_ROLLOUT, value: "true"}
       - {name: HIVE_NODES_PER_SHARD, value: {{ int .root.Values.nodesPerShard | quote }}}
-    {{- end }}
+      {{- end }}
+      - {name: HIVE_RETRY_FOR, value: 30s}
+      {{- $isUpgrade := eq .action "upgrade" }}
+      {{- with ternary (include "redis-hive.missingConfirmation" .root) "--no-hooks" $isUpgrade }}
+      - {name: HIVE_CONFIRMATION, value: {{ quote . }}}
+      {{- with and $isUpgrade (include "redis-hive.changes" $.root | fromJson).workloads }}
+      - {name: HIVE_PRESENT_SHARDS, value: {{ quote . }}}
+      {{- else }}
+      # The hook runs before this ConfigMap changes, and the kubelet reads it even if the pod reaches nothing.
+      {{- range $name, $key := dict "HIVE_PRESENT_SHARDS" "shards" "HIVE_DRAINING_SHARDS" "draining" }}
+      - {name: {{ $name }}, valueFrom: {configMapKeyRef: {name: {{ include "redis-hive.fullname" $.root }}-shards, key: {{ $key }}, optional: true}}}
+      {{- end }}
+      {{- end }}
+      {{- end }}
   {{- if eq .action "rollback" }}
   {{- include "redis-hive.volumesCheck" .root | nindent 2 }}
   {{- end }}

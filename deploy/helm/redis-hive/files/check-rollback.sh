@@ -5,6 +5,7 @@
 # MEMBERS  the --members of the revision that would return; empty: it has none
 # PODS     the member names of its pods, separated by commas
 # NODES    where its pods answer HTTP, as HOST:PORT, separated by blanks
+# RETRY_SECONDS  how long to wait for a first answer, because some network plugins reject a new pod at first
 set -eu
 # As the first process of a container, a shell ignores these signals unless it has a trap.
 trap 'exit 1' TERM INT
@@ -42,23 +43,28 @@ missing_from() { # NAMES LIST
 
 members=$(echo "${MEMBERS-}" | sed 's/:witness//g')
 first_pod=${PODS%%,*} has_answer='' has_leader='' refused=''
-for node in $NODES; do
-    status=$(fetch_status "$node" | tr -d ' "\r\n')
-    [ -z "$status" ] || has_answer=yes
-    case $status in *listed:\[*) ;; *) continue ;; esac
-    case ${status#*,leader:} in null*) ;; *) has_leader=yes ;; esac
-    listed=$(echo "$status" | sed -e 's/.*listed:\[\([^]]*\)].*/\1/' -e 's/:witness//g')
-    changes=$({ missing_from "$members" "$listed" && missing_from "$listed" "$members"; } | wc -l)
-    if [ "$changes" -eq 0 ]; then
-        # The rollback undoes a rollout that is not complete.
-        echo "$node has the members of this revision"
-        exit
-    fi
-    # The rollback deletes no member of another site.
-    deleted=$(missing_from "$listed" "$members,$PODS" | sed -n -E "/^${first_pod%-0}-(witness-)?[0-9]+\$/p")
-    if [ -n "$deleted" ] || { [ -n "$members" ] && [ "$changes" -gt 1 ]; }; then
-        refused=$listed
-    fi
+deadline=$(($(date +%s) + RETRY_SECONDS))
+while true; do
+    for node in $NODES; do
+        status=$(fetch_status "$node" | tr -d ' "\r\n')
+        [ -z "$status" ] || has_answer=yes
+        case $status in *listed:\[*) ;; *) continue ;; esac
+        case ${status#*,leader:} in null*) ;; *) has_leader=yes ;; esac
+        listed=$(echo "$status" | sed -e 's/.*listed:\[\([^]]*\)].*/\1/' -e 's/:witness//g')
+        changes=$({ missing_from "$members" "$listed" && missing_from "$listed" "$members"; } | wc -l)
+        if [ "$changes" -eq 0 ]; then
+            # The rollback undoes a rollout that is not complete.
+            echo "$node has the members of this revision"
+            exit
+        fi
+        # The rollback deletes no member of another site.
+        deleted=$(missing_from "$listed" "$members,$PODS" | sed -n -E "/^${first_pod%-0}-(witness-)?[0-9]+\$/p")
+        if [ -n "$deleted" ] || { [ -n "$members" ] && [ "$changes" -gt 1 ]; }; then
+            refused=$listed
+        fi
+    done
+    if [ -n "$has_answer" ] || [ "$(date +%s)" -ge "$deadline" ]; then break; fi
+    sleep 1
 done
 # The nodes may be healthy behind a proxy that refuses this pod.
 for node in $NODES; do

@@ -20,6 +20,7 @@ containers:
       - {name: MEMBERS, value: {{ include "redis-hive.members" . | quote }}}
       - {name: PODS, value: {{ join "," $pods | quote }}}
       - {name: NODES, value: {{ join " " $nodes | quote }}}
+      - {name: RETRY_SECONDS, value: "30"}
     resources:
       {{- toYaml .Values.test.resources | nindent 6 }}
     {{- include "redis-hive.containerSecurity" . | nindent 4 }}

@@ -5,6 +5,8 @@ containers:
   - name: check
     {{- include "redis-hive.imageLines" (dict "image" .Values.hive.image "tag" .Chart.AppVersion) | nindent 4 }}
     args: [status, --before-rollout, --http={{ include "redis-hive.fullname" . }}-peers]
+    env:
+      - {name: HIVE_RETRY_FOR, value: 30s}
     resources:
       {{- toYaml .Values.test.resources | nindent 6 }}
     {{- include "redis-hive.containerSecurity" . | nindent 4 }}
