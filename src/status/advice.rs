@@ -352,10 +352,10 @@ mod tests {
             "kubectl get node worker-3",
             "kubectl -n shop describe pod redis-2",
             "kubectl taint node worker-3 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
-            "kubectl delete node worker-3",
             "kubectl -n shop get pods -o wide",
             "kubectl -n shop delete pvc data-redis-2 --wait=false",
             "kubectl -n shop delete pod redis-2",
+            "kubectl delete node worker-3",
             "kubectl -n shop exec redis-0 -c hive -- redis-hive status",
         ];
         assert_eq!(commands(&diagnosis), expected);

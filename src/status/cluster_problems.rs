@@ -202,7 +202,9 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         says "a new Redis has keys for slots that another master serves, so it does not join the cluster"
         means "This pod has loaded a backup or an old volume. If it joined, its old keys could replace the current ones, so the sidecar keeps it out. The running masters are not affected."
         advice ["A backup can only be restored into a new cluster. If this cluster is still set to restore a backup (chart value `backup.restoreFrom` or `backup.objectStorage.restoreFrom`), remove that setting.",
-            "[kubernetes] Then, only if you do not need its keys, delete this pod and its volume. Its replacement copies the data from the master:",
+            "[kubernetes] If this pod has not loaded a backup, its volume may hold the only copy of an earlier cluster's keys. Copy its files, which a Redis on your computer can load:",
+            "$ {kubectl} cp -c redis {pod}:{data} {pod}-data",
+            "[kubernetes] Then delete this pod and its volume. Its replacement copies the data from the master:",
             "$ {kubectl} delete pvc data-{pod} --wait=false",
             "$ {restart}",
             "[elsewhere] Only if you do not need the keys in this Redis, start it with an empty data directory. It then copies the data of its master."]

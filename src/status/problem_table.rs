@@ -18,13 +18,14 @@ const FIND_MISSING_POD: &str = "\
     $ {describe}";
 const REPLACE_MACHINE: &str = "\
     [kubernetes] If the node is NotReady and will not return, confirm in your cloud or server console that it is powered off. Do not continue until you are sure, because a pod that still runs there could become a second master.
-    [kubernetes] Only if the node is powered off, and has not been deleted yet, remove it. In about a minute, Kubernetes recreates the pod on another node, so add one if you have none to spare:
+    [kubernetes] Only if the node is powered off, mark it as out of service. In about a minute, Kubernetes recreates the pod on another node, so add one if you have none to spare:
     $ {kubectl for nodes} taint node {machine} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute
-    $ {kubectl for nodes} delete node {machine}
     $ {list}
-    [kubernetes] If the new pod stays Pending because of volume node affinity, its volume was on a local disk of the dead node. Only if that disk is gone for good, discard the volume. This loses any data that no other pod has:
+    [kubernetes] If the new pod stays Pending because of volume node affinity, its volume was on a local disk of the dead node. Unless writes work, that disk may hold the only copy of the newest data, which you get back only by repairing the node. Only if the disk is gone for good, discard the volume:
     $ {kubectl} delete pvc data-{pod} --wait=false
     $ {restart}
+    [kubernetes] Wait until the new pod is Running. Only then delete the dead node, because Kubernetes needs its taint to release the disks:
+    $ {kubectl for nodes} delete node {machine}
     [elsewhere] If its host is gone for good, first make sure that the host is powered off, because otherwise there could be two masters. Then start Redis and the sidecar on another host, with the same name and settings. This loses any data that only the old host had.";
 const RESTORE_QUORUM: &str = "\
     Do not lower `--quorum`, because that allows two masters. Instead, find the pods that are down, and bring them back:
