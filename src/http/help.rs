@@ -34,6 +34,7 @@ pages! {
     "reference/cluster.md" "reference/import-failures.md" "reference/upgrades.md"
     "reference/lost-writes.md"
     "reference/volumes.md" "operate/cluster.md" "operate/volumes-kubernetes.md"
+    "operate/forgotten-values.md"
     "start/install.md" "start/modes.md" "start/production.md" "start/should-i-use-it.md"
 }
 

@@ -238,7 +238,8 @@ fn the_program_learns_of_the_restore_the_retries_and_the_spared_backup() {
                 .count()
         };
         assert_eq!(count("HIVE_BACKUP_KEEP_LARGEST", "off") + count("KEEP_LARGEST", "false"), 2);
-        assert_eq!(count("HIVE_RETRY_FOR", "30s"), jobs);
+        let retries = |job: &&Value| job.to_string().contains(r#""HIVE_RETRY_FOR","value":"30s""#);
+        assert_eq!(of_kind(&objects, "CronJob").filter(retries).count(), jobs);
         assert_eq!(
             count("HIVE_EXPECTED_BACKUP", "shop/old/backup-20260131T060000Z"),
             workloads(&objects).count()

@@ -23,6 +23,11 @@ fn a_mode_renders_the_same_as_its_values() {
     let defaults =
         "quorum: 1, syncReplicas: 0, persistence: {enabled: false, appendfsync: everysec}";
     for helm in helm_binaries() {
+        // No pod reads the key in which the chart notes its mode.
+        let render = |values: &str| -> Vec<String> {
+            let manifests = render_chart(&helm, values, KUBE_VERSION);
+            manifests.lines().filter(|it| !it.contains("helm-mode:")).map(String::from).collect()
+        };
         for (mode, shared, values) in [
             ("available", "", "quorum: 1"),
             ("available", "quorum: 2", "syncReplicas: 0"),
@@ -34,22 +39,10 @@ fn a_mode_renders_the_same_as_its_values() {
             ("durable", "quorum: 4, syncReplicas: 2, replicas: 5", "mode: ''"),
             (&format!("persistent, {defaults}"), "", persistent),
         ] {
-            let render = |own: &str| {
-                render_chart(
-                    &helm,
-                    &format!("{{kind: StatefulSet, {own}, {shared}}}"),
-                    KUBE_VERSION,
-                )
-            };
-            assert!(
-                render(&format!("mode: {mode}"))
-                    .replace(&format!("helm-mode: {mode:?}"), "helm-mode: \"\"")
-                    == render(values),
-                "{mode}, {shared}"
-            );
+            let render = |own: &str| render(&format!("{{kind: StatefulSet, {own}, {shared}}}"));
+            assert!(render(&format!("mode: {mode}")) == render(values), "{mode}, {shared}");
         }
-        let [named, plain] =
-            ["mode: available", "{}"].map(|it| render_chart(&helm, it, KUBE_VERSION));
+        let [named, plain] = ["mode: available", "{}"].map(render);
         assert!(named == plain, "the available mode needs no kind");
     }
 }
