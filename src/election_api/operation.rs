@@ -94,6 +94,8 @@ pub struct OperationView {
     pub outcomes: Vec<(OperationId, Outcome)>,
     /// `None` unless the whole hive is empty and this node has `--restore-from`.
     pub first_data: Option<FirstData>,
+    /// Nothing but its first data keeps the hive from starting: no silent node or volume may have data.
+    pub is_known_empty: bool,
     /// The heard nodes whose heartbeats have no [`BackupOffer`].
     pub without_backup_offer: Vec<NodeId>,
 }

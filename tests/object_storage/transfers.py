@@ -162,7 +162,7 @@ class Transfers(unittest.TestCase):
                 self.script("download", work := directory({}), PEERS_URL=HIVE_URL)
                 pod.environment |= {"HIVE_RESTORE_FROM": str(work), "HIVE_EXPECTED_BACKUP": "shop/cache"}
                 hive.replace(pod)
-                hive.wait_until_healthy()
+                wait_until("the new pod reports no problem", lambda: hive.succeeds("status", pod=pod))
             restore = pod.status()["restore"]
             self.assertEqual(restore["state"], "not-loaded")
             self.assertIn(restore["text"], " ".join(run(PROGRAM, "status", "--http", pod.ip).split()))
@@ -179,6 +179,27 @@ class Transfers(unittest.TestCase):
             hive.wait_until_healthy()
             self.assertEqual(connect(*hive.endpoint).get("order"), b"saved")
             self.assertEqual(pod.status()["restore"]["state"], "loaded")
+
+    def test_a_hive_that_is_loading_its_volumes_does_not_ask_for_the_backup(self) -> None:
+        def codes() -> set[str]:
+            return {it["code"] for pod in hive.pods for it in pod.status().get("diagnosis", [])}
+
+        with Hive(*DURABLE, has_volumes=True) as hive:
+            for number in range(40):
+                connect(*hive.endpoint).set(f"order:{number}", bytes(4096))
+            for pod in hive.pods:
+                pod.kill()
+                pod.environment |= {"HIVE_RESTORE_FROM": str(directory({})), "HIVE_EXPECTED_BACKUP": "shop/cache"}
+            for pod in hive.pods[1:]:
+                pod.environment["REDIS_CONF_DIR"] = str(directory({"redis.conf": b"key-load-delay 50000\n"}))
+            # This pod has a new volume, so its Redis answers at once.
+            shutil.rmtree(hive.pods[0].data)
+            hive.pods[0].data.mkdir()
+            hive.launch(*hive.pods)
+            seen: set[str] = set()
+            wait_until("there is a master", lambda: seen.update(codes()) or hive.pods[0].status().get("master"))
+            self.assertNotIn("backup-not-downloaded", seen)
+            self.assertEqual(connect(*hive.addresses()[0]).dbsize(), 40)
 
     def test_a_volume_with_data_needs_no_bucket(self) -> None:
         for pattern, variables in (("hive/**/redis-hive.record", {}), ("cluster/**/nodes.conf", {"SHARD": "0"})):

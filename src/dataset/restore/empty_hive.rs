@@ -97,10 +97,10 @@ impl BackupDirectory for RestoreDirectory {
         let me = self.node.me;
         self.problem.send_replace(search.and_then(|search| {
             match (&search.choice, self.missing_download()) {
-                // A Redis that has not answered may still be loading its volume.
+                // The hive also seems empty while its servers load their volumes.
                 (FirstData::OtherHive(_), Some(name)) => {
-                    let has_answered = self.node.view.borrow().copy_of(me).is_some();
-                    has_answered.then(|| Problem::new(Code::BackupNotDownloaded, &[name]))
+                    let is_empty = self.node.view.borrow().is_known_empty;
+                    is_empty.then(|| Problem::new(Code::BackupNotDownloaded, &[name]))
                 }
                 _ => problem(search, me),
             }

@@ -264,6 +264,8 @@ impl Election {
             loading: self.operations.pending.as_ref().map(|restore| restore.id),
             outcomes: self.operations.outcomes.clone(),
             first_data: awaits_first_data(facts).then(|| self.operations.choose_first_data(facts)),
+            is_known_empty: awaits_first_data(facts)
+                && self.operations.validate_bootstrap(facts, &self.sync, &self.pause).is_ok(),
             without_backup_offer: released.map(|(node, _, _)| node).collect(),
         }
     }
