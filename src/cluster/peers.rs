@@ -307,6 +307,7 @@ mod tests {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: false,
+            has_tls: None,
             data_set: Default::default(),
             master_change: None,
         };

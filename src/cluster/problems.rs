@@ -49,6 +49,7 @@ impl Findings<'_> {
         let shards = self.status.shards.iter().filter(|it| self.is_needed(it));
         problems.extend(shards.flat_map(|shard| self.missing_copies(shard)));
         problems.extend(self.stuck_rollout());
+        problems.extend(self.different_tls());
         problems.extend(self.different_libraries());
         // An address that does not answer is only a problem if its shard lacks a copy.
         if !problems.is_empty() {
@@ -192,6 +193,11 @@ impl Findings<'_> {
         };
         let (silent, all) = self.servers().map(count_masters).filter(|(_, all)| *all > 0).min()?;
         (silent * 2 >= all).then(|| Problem::new(Code::ClusterNoMajority, &[&silent, &all]))
+    }
+
+    fn different_tls(&self) -> Option<Problem> {
+        let find = |has_tls| self.reports.iter().find(|it| it.has_tls == Some(has_tls));
+        Some(Problem::new(Code::ClusterTlsDiffers, &[&find(true)?.member, &find(false)?.member]))
     }
 
     fn different_libraries(&self) -> Option<Problem> {

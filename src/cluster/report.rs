@@ -58,6 +58,9 @@ pub struct Report {
     /// How the data of the shard began, and what it has lost.
     #[serde(default)]
     pub data_set: DataSetStatus,
+    /// For people: `--redis-tls`. `None` up to version 0.4.0.
+    #[serde(default)]
+    pub has_tls: Option<bool>,
 }
 
 /// The code is a string, so that a code of a newer sidecar does not make its report unreadable.

@@ -279,6 +279,7 @@ impl Sidecar {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: self.last_change.0.elapsed() < NORMAL_WAIT,
+            has_tls: Some(self.settings.cluster.access.tls.is_some()),
             data_set: Default::default(),
             master_change: None,
         };

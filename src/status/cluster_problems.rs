@@ -149,6 +149,12 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
             "If the problem stays, the pods read different files in `--secret-file`, which on Kubernetes means different Secrets. Put the same value into both. The sidecars read it without a restart."]
         see "operate/rotation.md#a-new-secret-of-the-nodes"
         because ClusterRolloutStuck;
+    ClusterTlsDiffers "cluster-tls-differs" Risk
+        says "{} uses TLS, but {} does not"
+        means "Servers with and without TLS cannot reach each other, so the new pods never join, and the rollout does not finish. The old pods still have the data, but may have no replica."
+        advice [CHECK_VALUES,
+            "Give the new pods the same `--redis-tls` as the old ones (chart value `tls.enabled`). Do not restart an old pod until its replica is in sync."]
+        see "operate/forgotten-values.md#where-the-chart-cannot-see-kubernetes";
     ClusterPodMissing "cluster-pod-missing" Risk
         says "shard {} has {} of its {} Redis servers in service, because {} does not answer"
         means "The pod is down, still starting, or unreachable. If the shard has a master, it keeps its data and serves clients, but the next failure can stop it. If it has none, it may wait for this pod, which may hold the only copy of its data."
@@ -218,14 +224,15 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
             "Correct the password file or the certificate. On Kubernetes, they come from Secrets. The first password in the file must be one that the master accepts now. Do not restart the master until the replica is in sync.",
             "While the master is running, restart the replica, because Redis reads that password only when it starts:",
             "$ {restart}"]
-        see "cluster/maintenance.md#change-the-password";
+        see "cluster/maintenance.md#change-the-password"
+        because ClusterTlsDiffers;
     ClusterMasterUnreachable "cluster-master-unreachable" Risk
         says "this replica cannot reach its master, but other Redis servers still can"
         means "The replica does not take over, because the master may still be accepting writes, and the replica is missing them. When a master has just failed, this is normal for a few seconds."
         advice ["If this lasts, repair the network between {pod} and its master. This command shows where they run:",
             "$ {list}"]
         see "cluster/overview.md#what-can-be-lost"
-        because ClusterPodMissing ClusterRedisSilent;
+        because ClusterTlsDiffers ClusterPodMissing ClusterRedisSilent;
     ClusterWaitsForAll "cluster-waits-for-all" Risk
         says "the sidecar waits until it has heard from all others"
         means "Creating a cluster and assigning or moving slots need all pods, because a missing pod might hold keys of these slots. Waiting loses no data."
@@ -240,14 +247,14 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         advice ["If the pod is starting or copying the data, wait. If this lasts, read the log of its Redis:",
             "$ {redis log}"]
         see "reference/cluster.md#redishiveclustercopymissing"
-        because RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent ClusterForeignNode ClusterStaysApart ClusterLinkRefused ClusterDataWithheld ClusterWaitsForMember ClusterFailover ClusterMasterUnreachable ClusterReplicaBehind ClusterWaitsForAll ClusterOtherVersion ClusterShortWait;
+        because ClusterTlsDiffers RedisCannotStart ClusterRedisUnusable ClusterRedisGone ClusterRedisSilent ClusterForeignNode ClusterStaysApart ClusterLinkRefused ClusterDataWithheld ClusterWaitsForMember ClusterFailover ClusterMasterUnreachable ClusterReplicaBehind ClusterWaitsForAll ClusterOtherVersion ClusterShortWait;
     ClusterReplicaBehind "cluster-replica-behind" Risk
         says "this replica has not completed its sync, or lacks recent writes of its master"
         means "This is normal for a pod that has just started. The replica cannot take over until it has caught up. The data on the master is not affected."
         advice ["Wait. If this takes longer than copying the data should, read in the log of the replica why the sync fails:",
             "$ {redis log}"]
         see "reference/cluster.md#redishiveclustercopymissing"
-        because ClusterDiskFull RewriteFails;
+        because ClusterTlsDiffers ClusterDiskFull RewriteFails;
     ClusterDiskFull "cluster-disk-full" Risk
         says "the volume has no room for the next rewrite of the AOF"
         means "Redis needs room for a second AOF during a rewrite or a full sync. No data is lost, but Redis refuses writes once the volume is full."
@@ -358,7 +365,8 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         means "This is a normal step of a start, a failover or a switchover. It usually ends within seconds, or when Redis has loaded its data. The wait itself loses no data."
         advice ["Wait. Take the next step only if the same message stays for several minutes.",
             CHECK_BUS]
-        see "reference/cluster.md#ports";
+        see "reference/cluster.md#ports"
+        because ClusterTlsDiffers;
 } } }
 
 pub(crate) use with_cluster_problems;

@@ -437,6 +437,7 @@ impl World {
             notes: Vec::new(),
             problems: Vec::new(),
             has_just_changed: false,
+            has_tls: None,
             data_set: Default::default(),
             master_change: None,
         };

@@ -66,6 +66,9 @@ fn provocation(code: Code) -> Provocation {
         }),
         ClusterFailover => InReports(|it| it.kill(0)),
         ClusterOtherSecret => InReports(|it| it.pods[1].error = Some(FetchError::OtherSecret)),
+        ClusterTlsDiffers => InReports(|it| {
+            (it.pods[0].report.has_tls, it.pods[1].report.has_tls) = (Some(true), Some(false));
+        }),
         ClusterPodMissing => InReports(|it| it.kill(1)),
         ClusterReportIgnored => InReports(|it| it.pods[1].error = Some(FetchError::Unreadable)),
         ClusterRedisGone => InReports(|it| it.pods[1].report.redis = RedisState::Gone),

@@ -116,6 +116,7 @@ impl Reports {
                 notes: Vec::new(),
                 problems: Vec::new(),
                 has_just_changed: false,
+                has_tls: None,
                 data_set: Default::default(),
                 master_change: None,
             },
