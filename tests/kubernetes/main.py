@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import applications
+import forgotten_values
 import installation
 import object_storage
 import out_of_memory
@@ -33,6 +34,7 @@ IN_ANY_CLUSTER = {
     "tls": scenario.tls,
     "installation": installation.installation,
     "installation-modes": installation.modes,
+    "forgotten-values-kubectl": forgotten_values.with_kubectl,
 }
 # These drain or cut off machines, or use their processes, folders, volumes or network.
 WITH_MACHINES = {
@@ -42,6 +44,8 @@ WITH_MACHINES = {
     "volume-outages": scenario.volume_outages,
     "two-of-three": scenario.two_of_three,
     "tasks": scenario.tasks,
+    "forgotten-values": forgotten_values.with_helm,
+    "sharding-forgotten-tls": forgotten_values.cluster_without_tls,
     "other-chart": scenario.other_chart,
     "release": scenario.release,
     "object-storage": object_storage.hive,

@@ -114,7 +114,9 @@ def resize_and_upgrade() -> None:
     step("helm upgrade", lambda: upgrade("podAnnotations.restarted=once"))
     expect_even_pods()
     step("drain", drain)
-    if "upgrade-check" not in refusal_of(*HELM_UPGRADE, "--set=shards=3"):
+    if "drainingShards=1" not in refusal_of(*HELM_UPGRADE, "--set=shards=3"):
+        sys.exit("FAILED: the refusal of three shards does not name the way to shrink")
+    if "upgrade-check" not in refusal_of(*HELM_UPGRADE, "--set=shards=3,confirmChange=always"):
         sys.exit("FAILED: the upgrade that drops a shard fails for another reason")
     if not {"3", "4096", "drainingShards"} <= set(re.findall(r"\w+", kubectl("logs", f"{NAME}-upgrade-check"))):
         sys.exit("FAILED: the log of the hook lacks the reason")

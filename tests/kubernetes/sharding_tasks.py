@@ -69,7 +69,7 @@ def reinstall_with_fewer_shards() -> None:
     run_block(documented(PAGE, "Uninstall")[0])
     wait_until("the pods are gone", lambda: not pod_ids())
     error = refusal_of(*HELM_UPGRADE, f"--set={VALUES},shards=3")
-    if "drainingShards=1" not in error:
+    if "shards=4" not in error:
         sys.exit(f"FAILED: the refusal of three shards does not name the way out: {error}")
     run_block(install)
 
