@@ -322,6 +322,7 @@ macro_rules! with_cluster_problems { ($($rows_of_hive:tt)+) => { problems! {
         says "slots cannot move: a change of the number of shards needs Valkey 9 or Redis 8.4"
         means "Older servers cannot move slots safely, and Redis and Valkey cannot move slots to each other. All keys stay on their present shards, and clients are not affected."
         advice ["Set the number of shards (chart value `shards`) back to the number of shards that have slots now.",
+            "[kubernetes] If that lowers the number, set `drainingShards` to the difference in the same upgrade, and back to 0 in a second one.",
             "To resize later, take a backup, and upgrade the server that you already use: Valkey to version 9, or Redis to 8.4. Do not switch between the two, because their data formats can differ."]
         see "cluster/resize.md#before-you-start";
     ClusterNoRoom "cluster-no-room" Notice

@@ -68,8 +68,8 @@ def with_helm() -> None:
     install = ["helm", "install", NAME, CHART, *WAIT]
     with timed("an installation without values"):
         uninstall()
-        keep, ignore = re.findall(r"--set ([^`\s]+)", refusal_of(*install))
-        run(*install, f"--set={keep}")
+        *keep, ignore = re.findall(r"--set ([^`\s]+)", refusal_of(*install))
+        run(*install, f"--set={','.join(keep)}")
         wait_for_reply("first", "GET order")
     with timed("a hive beside its old volumes"):
         uninstall()
@@ -78,7 +78,7 @@ def with_helm() -> None:
         script = [str(ROOT / "deploy/kubernetes/change-volumes"), NAME, "true"]
         expect_refusal("#a-hive-runs-beside-its-old-volumes", *script)
         recover, set_aside = documented(PAGE, "A hive runs beside its old volumes")
-        run_block(recover)
+        run_block(recover.replace("auth.generate=true", "auth.generate=true,persistence.size=24Gi"))
         wait_for_reply("first", "GET order")
     uninstall()
     volumes = kubectl("get", "pvc", "--output=jsonpath={..volumeName}").split()

@@ -133,7 +133,7 @@ def undo_flushall(path: str) -> None:
     print(run_block(block(RESTORE, "redis-hive status") + "".join(steps), NAMESPACE=NAMESPACE), end="")
     if send("redis-hive", [f"GET {key}" for key in KEYS]) != ["saved"] * len(KEYS):
         sys.exit("FAILED: the hive lacks the keys of the backup")
-    if b"later" not in Path("since-the-accident.rdb").read_bytes():
+    if b"later" not in next(Path().glob("since-the-accident-*.rdb")).read_bytes():
         sys.exit("FAILED: the write after the FLUSHALL was not saved")
     kubectl("delete", "pods", RESTORED, "--now")
     run_block(block(BACKUP, "create job"))

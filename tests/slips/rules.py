@@ -42,7 +42,7 @@ PROCEDURES = {
     "nodesPerShard": r"^StatefulSet/-\d+/spec/replicas: \d -> 2|/HIVE_NODES_PER_SHARD/|-\d+-[2-9]: abandoned",
 }
 
-# After an uninstall there are only claims and Secrets, and they say nothing about these settings. All claims are still used.
+# After an uninstall there are only claims and Secrets, and they say nothing about these settings.
 INVISIBLE = {
     "the memory": r"/redis/resources/limits/memory|/maxmemory:",
     "for which copies and disks a request waits": r"/HIVE_SYNC_(REPLICAS|READS):|/REDIS_APPENDFSYNC/",
@@ -54,7 +54,8 @@ INVISIBLE = {
 
 # These are harmless only because a new installation has no objects yet that would have to match.
 HARMLESS_WHEN_NEW = {
-    "it only applies to further claims": r"/volumeClaimTemplates/.*/(storage|storageClassName):|/helm-volumes: volumes.* -> vol",
+    "it only applies to further claims": (
+        r"/volumeClaimTemplates/.*/(storage|storageClassName):|/helm-volumes: volumes.* -> volumes"),
     "the pods only get other labels": r"app.kubernetes.io/name",
 }
 
@@ -89,8 +90,8 @@ def differences(release: str, before: list[dict], after: list[dict]) -> Iterator
         yield f"{name}: {'deleted' if name in old else 'created'}"
     for name in sorted(old.keys() & new.keys()):
         # Whether Redis is an init container only changes the order in which the containers stop.
-        one, other = ({path.replace("/initContainers/", "/containers/"): value for path, value in flatten(it[name], name)}
-                      for it in (old, new))
+        one, other = ({path.replace("/initContainers/", "/containers/"): value
+                       for path, value in flatten(it[name], name)} for it in (old, new))
         for path in sorted(one.keys() | other.keys()):
             if one.get(path) != other.get(path) and not is_more_memory(path, one.get(path), other.get(path)):
                 yield f"{path}: {one.get(path)} -> {other.get(path)}"

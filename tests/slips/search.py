@@ -22,6 +22,7 @@ from testbed import ROOT
 
 RELEASED = "5c09dc77"
 DRY_RUN = "--dry-run=server"
+REFUSAL = re.compile(r"(?:execution error at \(.*?\):|don't meet the specifications)(.*)", re.DOTALL)
 # What the search must find in the released charts, or it proves nothing.
 KNOWN_FAULTS = {
     "README.md": "install without mode",
@@ -66,7 +67,7 @@ class Trial:
         command = [*self.helm, action, name, str((charts or self.charts) / name), "--values=-", "--output=json",
                    "--disable-openapi-validation", *flags]
         result = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, timeout=300)
-        if refusal := re.search(r"(?:execution error at \(.*?\):|don't meet the specifications)(.*)", result.stderr, re.S):
+        if refusal := REFUSAL.search(result.stderr):
             raise Refusal(refusal[1].strip())
         assert result.returncode == 0, f"{command} with {values}: {result.stderr.partition('Error:')[2]}"
         release = json.loads(result.stdout)

@@ -98,6 +98,15 @@ pub fn existing_object(resource: &str, name: &str, mut object: Value) -> Option<
     Some(object)
 }
 
+/// A pod with the default memory, which keeps its data on a claim.
+pub fn existing_pod(name: &str) -> Option<Value> {
+    let spec = json!({
+        "containers": [{"name": "redis", "resources": {"limits": {"memory": "1Gi"}}}],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {}}],
+    });
+    existing_object("pods", name, json!({"spec": spec}))
+}
+
 /// What Helm would apply to a cluster with these objects, or its error.
 pub fn render_chart_beside(
     helm: &Path,

@@ -20,7 +20,7 @@ use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
 const LARGE: &str = "redis: {resources: {limits: {memory: 2Gi}}}";
 const VOLUMES: &str = "persistence: {enabled: true}";
 const RESTORE: &str = "backup: {objectStorage: {endpoint: 'https://s3.example.com', bucket: b-1, \
-                       restoreFrom: a/b/backup-20260101T000000Z}}";
+                       restoreFrom: default/redis-hive/backup-20260101T000000Z}}";
 
 /// What Kubernetes has of a release.
 struct Release {
@@ -54,8 +54,7 @@ impl Release {
             ));
             let Some(pod) = it.pointer("/spec/template/spec") else { continue };
             let labels = &it["spec"]["selector"]["matchLabels"];
-            let mut pod = json!({"spec": pod, "status": {"phase": "Running"}});
-            pod["spec"]["nodeName"] = "one".into();
+            let pod = json!({"spec": pod, "status": {"phase": "Running"}});
             objects.extend(object("Pod", &format!("{name}-0"), labels, pod));
             for claim in as_slice(&it["spec"]["volumeClaimTemplates"]) {
                 let name = format!("data-{name}-0");
@@ -92,6 +91,7 @@ fn a_forgotten_protection_is_refused_until_it_is_confirmed() {
         (chart_dir(), "mode: durable", "podLabels: {team: shop}"),
         (chart_dir(), "mode: durable, quorum: 2, tls: {enabled: true}", "quorum: 2"),
         (chart_dir(), "fullnameOverride: orders", ""),
+        (cluster_chart_dir(), &format!("shards: 1, drainingShards: 1, {LARGE}"), "shards: 1"),
         (cluster_chart_dir(), &format!("shards: 4, tls: {{enabled: true}}, {LARGE}"), ""),
     ] {
         let Some(release) = Release::install(&chart, old) else { return };
@@ -139,7 +139,8 @@ fn a_wrong_value_with_which_no_pod_has_run_can_be_taken_back() {
         return;
     };
     stuck.change_each("Pod", |pod| {
-        (pod["status"]["phase"], pod["spec"]["nodeName"]) = ("Pending".into(), Value::Null);
+        let condition = json!({"type": "PodScheduled", "message": "3 Insufficient memory"});
+        pod["status"] = json!({"phase": "Pending", "conditions": [condition]});
     });
     stuck.render("tls: {enabled: true}", None).unwrap();
     // The same values in a rollout, beside an old pod that works.
@@ -184,6 +185,18 @@ fn an_installation_neither_abandons_old_data_nor_prefers_it_to_a_backup() {
         release.change_each("PersistentVolumeClaim", |it| it["status"]["phase"] = "Pending".into());
         release.render("", None).unwrap();
     }
+}
+
+#[test]
+fn old_claims_show_forgotten_memory_and_allow_another_attempt_at_a_restore() {
+    let large = "mode: persistent, persistence: {size: 24Gi}";
+    let Some(mut release) = Release::install(&chart_dir(), large) else { return };
+    release.keep_only("PersistentVolumeClaim");
+    assert!(refusal(release.render("mode: persistent", None)).contains("redis.resources"));
+    release.render(&format!("{large}, {}", RESTORE.replace(RELEASE, "other")), None).unwrap();
+    // A parent chart can switch its hive off and on in upgrades.
+    let Release { helm, chart, objects } = release;
+    refusal(render_chart_beside(&helm, &chart, objects, "", Some("--is-upgrade".into())));
 }
 
 #[test]

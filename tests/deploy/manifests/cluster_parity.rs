@@ -65,7 +65,7 @@ const CHECKS: &[(&str, &[Cluster])] = &[
     ("checks.members", &[NO_QUORUM; 2]),
     ("checks.memory", &[Has("redis-hive.checks.memory")]),
     ("checks.monitoring", &[Has("redis-hive.checks.monitoring")]),
-    ("checks.objectStorage", &[Has("redis-hive.checks.objectStorage"); 9]),
+    ("checks.objectStorage", &[Has("redis-hive.checks.objectStorage"); 10]),
     (
         "checks.persistence",
         &[ONLY_STATEFUL_SETS, ONLY_STATEFUL_SETS, Has("redis-hive.volumeIsTooSmall")],

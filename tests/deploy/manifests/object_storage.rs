@@ -269,6 +269,7 @@ fn values_that_cannot_work_are_refused() {
     for (chart, set) in [
         (&hive, "@endpoint="),
         (&hive, "auth.enabled=false"),
+        (&hive, "hive.image.tag=0.4.0"),
         (&hive, "@workloadIdentity=true,serviceAccount.create=true"),
         (&cluster, "@workloadIdentity=true,@serviceAccount.create=true"),
         (&hive, "serviceAccount.name=one,@serviceAccount.name=one,@serviceAccount.create=true"),

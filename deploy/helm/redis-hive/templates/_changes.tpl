@@ -26,6 +26,10 @@ the result, so it is kept in `.Release`. */}}
 {{- $parts := splitn " " 2 . -}}
 {{- $_ := append (get $changes $parts._0) $parts._1 | set $changes $parts._0 -}}
 {{- end -}}
+{{- /* The hook takes the same code, so the error has to say that. */ -}}
+{{- if and $changes.confirm .Values.shards (gt $changes.workloads (max (dig "old" "shards" 0 $this) (add .Values.shards .Values.drainingShards))) -}}
+{{- $_ := append $changes.confirm "drainingShards: this upgrade also removes a draining shard. If the cluster does not answer, nothing checks that its keys have moved." | set $changes "confirm" -}}
+{{- end -}}
 {{- /* A code stays in the values, and must not confirm a later mistake. So it depends on the state that it was printed for. */ -}}
 {{- $state := list $changes.confirm (include "redis-hive.workloadNames" .) -}}
 {{- range $this.claims }}{{ $state = append $state .metadata.uid }}{{ end -}}
@@ -70,7 +74,11 @@ the result, so it is kept in `.Release`. */}}
 {{- range (include "redis-hive.changes" . | fromJson).warn }}
 
 WARNING: {{ . }}
-If you did not mean that, run `helm rollback {{ $.Release.Name }} --namespace {{ $.Release.Namespace }}`.
+{{- if $.Release.IsUpgrade }}
+If you have only forgotten a value, upgrade again with it. This command shows the earlier values:
+
+  helm get values {{ $.Release.Name }} --namespace {{ $.Release.Namespace }} --revision {{ sub $.Release.Revision 1 }}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -82,16 +90,19 @@ If you did not mean that, run `helm rollback {{ $.Release.Name }} --namespace {{
 {{- $name := include "redis-hive.fullname" .root -}}
 {{- $sets := include "redis-hive.workloadNames" .root | fromJsonArray -}}
 {{- $podsPerSet := $new.nodesPerShard | default $new.replicas | int -}}
-{{- $used := list }}{{ $unused := list }}{{ $needed := dict -}}
+{{- $used := list }}{{ $unused := list }}{{ $needed := dict }}{{ $size := 0 -}}
 {{- range .claims -}}
 {{- $ordinal := splitList "-" .metadata.name | last | int -}}
 {{- $set := regexReplaceAll `^data-|-[0-9]+$` .metadata.name "" -}}
+{{- /* The size of a claim that was made by hand says nothing about earlier values. */ -}}
+{{- if dig "metadata" "labels" "app.kubernetes.io/name" "" . -}}
+{{- $size = include "redis-hive.bytes" (dict "name" .metadata.name "quantity" .spec.resources.requests.storage) | max $size -}}
+{{- end -}}
 {{- if and $new.persistence.enabled (has $set $sets) (lt $ordinal $podsPerSet) -}}
 {{- $used = append $used .metadata.name -}}
 {{- else -}}
 {{- $unused = append $unused .metadata.name -}}
 {{- if not $new.persistence.enabled }}{{ $_ := empty $new.shards | ternary (dict "mode" "persistent") (dict "persistence.enabled" true) | merge $needed }}{{ end -}}
-{{- with dig "spec" "resources" "requests" "storage" "" . }}{{ if ne . (toString $new.persistence.size) }}{{ $_ := set $needed "persistence.size" . }}{{ end }}{{ end -}}
 {{- $count := empty $new.shards | ternary "replicas" "nodesPerShard" -}}
 {{- if ge $ordinal $podsPerSet }}{{ $_ := max (add1 $ordinal) (get $needed $count) | set $needed $count }}{{ end -}}
 {{- if $new.shards -}}
@@ -106,6 +117,11 @@ If you did not mean that, run `helm rollback {{ $.Release.Name }} --namespace {{
 {{- $flag := list .root }}{{ range $value, $setting := $needed }}{{ $flag = append $flag (print $value "=" $setting) }}{{ end -}}
 {{- printf "confirm %s: an earlier installation has left the PersistentVolumeClaims %s, and no pod would use them. They may hold your only copy of the data. To continue with that data, add `%s`, and repeat the other values of that installation, above all its memory. Otherwise the PersistentVolumeClaims stay as they are, and the pods start without their data.\n" (keys $needed | sortAlpha | join ", ") (join " " $unused) (include "redis-hive.setFlag" $flag) -}}
 {{- end -}}
+{{- if and (gt $size (include "redis-hive.volumeBytes" .root | int64)) (eq (toString $new.redis.resources.limits.memory) "1Gi") -}}
+{{- $mebibytes := div (add $size 1048575) 1048576 -}}
+{{- $flag := include "redis-hive.setFlag" (list .root (printf "persistence.size=%dMi" $mebibytes)) -}}
+{{- printf "confirm persistence.size, redis.resources: the volumes of the earlier installation are larger than these values say, so it probably had more memory too. With the default of 1Gi, Redis may evict keys or be killed. Add `%s`, and set redis.resources.requests.memory and redis.resources.limits.memory as before. Such volumes are meant for up to %dMi of memory.\n" $flag (div $mebibytes 4) -}}
+{{- end -}}
 {{- $certificate := and .claims (lookup "v1" "Secret" .root.Release.Namespace (include "redis-hive.tlsSecretName" .root)) | default dict -}}
 {{- $issuer := dig "metadata" "annotations" "cert-manager.io/issuer-name" "" $certificate -}}
 {{- if and $new.tls.certManager.enabled (not $new.tls.certManager.issuerRef) (not (has $issuer (list "" (print $name "-ca")))) -}}
@@ -115,11 +131,16 @@ If you did not mean that, run `helm rollback {{ $.Release.Name }} --namespace {{
 {{- end -}}
 {{- $restore := coalesce (and $new.backup.objectStorage.restoreFrom "backup.objectStorage.restoreFrom") (and $new.backup.restoreFrom "backup.restoreFrom") -}}
 {{- $wait := printf "`kubectl wait --for=delete --timeout 15m --namespace %s pods --selector %s`" .root.Release.Namespace (include "redis-hive.selectorLabels" .root | replace ": " "=" | replace `"` "" | replace "\n" ",") -}}
-{{- if and $restore $used -}}
-{{- printf "confirm %s: the backup would not be loaded, because the pods would continue with the data on the PersistentVolumeClaims %s. To restore the backup, install under another release name, which leaves those volumes untouched: docs/operate/restore.md#after-a-flushall. To continue with their data, leave %s out.\n" $restore (join " " $used) $restore -}}
-{{- else if and $restore .pods -}}
+{{- $stopping := list }}{{ range .pods }}{{ if eq (dig "status" "phase" "" .) "Running" }}{{ $stopping = append $stopping . }}{{ end }}{{ end -}}
+{{- $isOwnBackup := contains (include "redis-hive.bucketFolder" .root | base | printf "/%s/%s/" .root.Release.Namespace) (printf "/%s/" $new.backup.objectStorage.restoreFrom) -}}
+{{- if and $restore $used (not (or $new.shards $isOwnBackup $stopping)) -}}
+{{- /* The manual repeats a failed download in this way, and the volumes of that attempt are empty. */ -}}
+{{- printf "warn the backup is not loaded if the PersistentVolumeClaims %s already have data. `redis-hive status` says whether it was.\n" (join " " $used) -}}
+{{- else if and $restore $used -}}
+{{- printf "confirm %s: the backup would not be loaded, because the pods would continue with the data on the PersistentVolumeClaims %s. To restore the backup, install under another release name, which leaves those volumes untouched. To continue with their data, leave %s out.\n" $restore (join " " $used) $restore -}}
+{{- else if and $restore $stopping -}}
 {{- printf "confirm %s: the backup would not be loaded, because pods of the earlier installation are still stopping, and would hand their data to the new pods. Install under another release name, or wait until they are gone: %s\n" $restore $wait -}}
-{{- else if and $used .pods (not (include "redis-hive.existing.hasClaim" (first .pods))) -}}
+{{- else if and $used $stopping (not (include "redis-hive.existing.hasClaim" (first $stopping))) -}}
 {{- printf "confirm persistence: pods without volumes are still stopping, and their data would compete with the data on the PersistentVolumeClaims. Wait until they are gone: %s\n" $wait -}}
 {{- end -}}
 {{- end -}}
@@ -177,7 +198,7 @@ with individual values, to get `everysec`. */}}
 {{- $new := .root.Values -}}
 {{- if lt (add $new.shards $new.drainingShards) (int64 .old.shards) -}}
 {{- $flag := include "redis-hive.setFlag" (list .root (print "drainingShards=" (sub .old.shards $new.shards))) -}}
-{{- printf "confirm shards (now %s): Helm would delete the pods of shards that still have keys. To shrink the cluster, first move their keys with `%s`: docs/cluster/resize.md#remove-shards\n" .old.shards $flag -}}
+{{- printf "confirm shards (now %s): Helm would delete the pods of shards that may have keys, or get some at any moment. To shrink the cluster, first drain them with `%s`: docs/cluster/resize.md#remove-shards\n" .old.shards $flag -}}
 {{- end -}}
 {{- if lt (int $new.nodesPerShard) (int .old.nodesPerShard) -}}
 {{- printf "warn nodesPerShard falls from %s to %d, so each shard has fewer copies of its data.\n" .old.nodesPerShard (int $new.nodesPerShard) -}}
@@ -195,12 +216,17 @@ with individual values, to get `everysec`. */}}
 {{- $old := include "redis-hive.givenMaxmemory" (dict "Values" (dict "redis" (dict "config" (get .old "redis.config")))) | int64 | default $bytes.template -}}
 {{- $new := include "redis-hive.maxmemory" .root | int64 -}}
 {{- $isDefault := and (eq (int $redis.maxmemoryPercent) 50) (not (include "redis-hive.givenMaxmemory" .root)) -}}
-{{- /* Pods for which no Kubernetes node has room need less memory. */ -}}
-{{- $fitsNowhere := .pods }}{{ range .pods }}{{ if .spec.nodeName }}{{ $fitsNowhere = false }}{{ end }}{{ end -}}
-{{- if lt $bytes.new $bytes.old -}}
-{{- $level := empty $fitsNowhere | ternary "confirm" "warn" -}}
+{{- /* An autoscaler may have raised the limit in the pod alone. */ -}}
+{{- if lt $bytes.new (min $bytes.old $bytes.template) -}}
+{{- /* A release that cannot start because no Kubernetes node has room needs less memory. */ -}}
+{{- $lacksRoom := false }}{{ $isReady := false -}}
+{{- range .pods }}{{ range .status.conditions -}}
+{{- $lacksRoom = or $lacksRoom (contains "Insufficient" (toString .message)) -}}
+{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) -}}
+{{- end }}{{ end -}}
+{{- $level := and $lacksRoom (not $isReady) | ternary "warn" "confirm" -}}
 {{- printf "%s redis.resources.limits.memory falls from %s to %v. If the data does not fit, Redis evicts keys, refuses writes, or is killed.\n" $level (default "no limit" $limits.old) $limits.new -}}
-{{- else if and $isDefault (lt $new $old) (gt (mul 2 $old) $bytes.template) -}}
+{{- else if and $isDefault (trim (get .old "redis.config")) (lt $new $old) (gt (mul 2 $old) $bytes.template) -}}
 {{- printf "confirm redis.config, redis.maxmemoryPercent: maxmemory would fall from %dMi to %dMi. If the data does not fit, Redis evicts keys or refuses writes.\n" (div $old 1048576) (div $new 1048576) -}}
 {{- end -}}
 {{- end -}}
@@ -284,7 +310,8 @@ the old and the new lines overlap. */}}
 {{/* Kubernetes would refuse another claim template, but only after Helm has changed the other objects. */}}
 {{- define "redis-hive.changes.volumes" -}}
 {{- $new := .root.Values -}}
-{{- $set := first .workloads | default dict -}}
+{{- $names := include "redis-hive.workloadNames" .root | fromJsonArray -}}
+{{- $set := dict }}{{ range reverse .workloads }}{{ if has .metadata.name $names }}{{ $set = . }}{{ end }}{{ end -}}
 {{- $claim := dig "spec" "volumeClaimTemplates" list $set | first | default dict | dig "spec" dict -}}
 {{- $hasVolumes := or $claim (and .pod (include "redis-hive.existing.hasClaim" .pod)) | empty | not -}}
 {{- if and $new.shards (or $set .pod) (ne $hasVolumes $new.persistence.enabled) -}}

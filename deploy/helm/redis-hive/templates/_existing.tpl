@@ -5,21 +5,21 @@ relies on objects that every released chart has. Without `lookup` it finds nothi
 give now. Takes a dict: root, apiVersion, kind, and pattern, which matches the names that the values give. */}}
 {{- define "redis-hive.existing.objects" -}}
 {{- $root := .root -}}
-{{- $found := list -}}
+{{- $found := list }}{{ $renamed := list -}}
 {{- range (lookup .apiVersion .kind $root.Release.Namespace "").items -}}
 {{- $labels := .metadata.labels | default dict -}}
 {{- $release := get $labels "app.kubernetes.io/instance" -}}
-{{- $hasData := or (eq (get $labels "app.kubernetes.io/component") "data") (hasKey $labels "redis-hive/shard") -}}
+{{- $hasData := and (eq $release $root.Release.Name) (or (eq (get $labels "app.kubernetes.io/component") "data") (hasKey $labels "redis-hive/shard")) -}}
 {{- /* The release of a parent chart also has the objects of other charts, and of other hives. */ -}}
-{{- $isOfChart := or (not (contains "/charts/" $root.Template.BasePath))
-    (eq (get $labels "app.kubernetes.io/name") (default $root.Chart.Name $root.Values.nameOverride))
-    (regexMatch (printf `^%s-[0-9]+\.` $root.Chart.Name) (get $labels "helm.sh/chart")) -}}
+{{- $isOfChart := or (not (contains "/charts/" $root.Template.BasePath)) (eq (get $labels "app.kubernetes.io/name") (default $root.Chart.Name $root.Values.nameOverride)) -}}
 {{- /* A claim that was made by hand, for example from a snapshot, has no labels. */ -}}
-{{- if or (and (eq $release $root.Release.Name) $hasData $isOfChart) (and (has $release (list "" $root.Release.Name)) (regexMatch $.pattern .metadata.name)) -}}
+{{- if or (and $hasData $isOfChart) (and (has $release (list "" $root.Release.Name)) (regexMatch $.pattern .metadata.name)) -}}
 {{- $found = append $found . -}}
+{{- else if and $hasData (not $root.Values.nameOverride) (regexMatch (printf `^%s-[0-9]+\.` $root.Chart.Name) (get $labels "helm.sh/chart")) -}}
+{{- $renamed = append $renamed . -}}
 {{- end -}}
 {{- end -}}
-{{- toJson $found -}}
+{{- $found | default $renamed | toJson -}}
 {{- end -}}
 
 {{/* The names of the workloads that the values give, as a JSON list. */}}
@@ -33,8 +33,8 @@ give now. Takes a dict: root, apiVersion, kind, and pattern, which matches the n
 {{/* As JSON:
   workloads  the Deployments and StatefulSets
   pods       all pods, also those that are stopping
-  isNew      whether this is an installation, and nothing runs that it would adopt
-  claims     in such an installation, the claims that may have data
+  isNew      whether nothing runs that the release would adopt, also in an upgrade that switches a subchart on
+  claims     in that case, the claims that may have data
   pod        otherwise the oldest pod that has started, or else the template of the pods
   template   the template of the pods, or else that pod
 A rollout that is stuck has a template with which nothing has ever run, so going back from it changes nothing. And while
@@ -48,7 +48,7 @@ change-volumes has removed the StatefulSets, there are only pods. */}}
 {{- end -}}
 {{- $query = dict "root" . "apiVersion" "v1" "kind" "Pod" "pattern" (printf "^(%s)-[0-9]+$" $sets) -}}
 {{- $pods := include "redis-hive.existing.objects" $query | fromJsonArray -}}
-{{- $isNew := and .Release.IsInstall (not $workloads) -}}
+{{- $isNew := and (not $workloads) (or .Release.IsInstall (not $pods)) -}}
 {{- $claims := list }}{{ $pod := dict -}}
 {{- if $isNew -}}
 {{- $query = dict "root" . "apiVersion" "v1" "kind" "PersistentVolumeClaim" "pattern" (printf "^data-(%s)-[0-9]+$" $sets) -}}

@@ -40,6 +40,8 @@ data:
 {{- $uploader := include "redis-hive.uploadAccountName" . -}}
 {{- if not (and $storage.endpoint $storage.bucket (or $storage.existingSecret $storage.workloadIdentity)) -}}
 {{- fail "backup.objectStorage: set endpoint, bucket, and either existingSecret or workloadIdentity. See docs/operate/backup.md#to-object-storage" -}}
+{{- else if and (not $values.hive.image.digest) (has $values.hive.image.tag (list "0.2.0" "0.3.0" "0.4.0")) -}}
+{{- fail (printf "hive.image.tag: the upload and the download of backup.objectStorage need a newer program than %s. Remove the tag to get the image of this chart, or keep the chart of that version" $values.hive.image.tag) -}}
 {{- else if and $storage.enabled (not $values.auth.enabled) -}}
 {{- fail "backup.objectStorage.enabled: set auth.enabled, because a sidecar sends its data only to a pod that knows the hive's secret" -}}
 {{- else if and $storage.workloadIdentity $storage.enabled (not $uploader) -}}

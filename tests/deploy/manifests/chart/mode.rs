@@ -11,7 +11,7 @@ use crate::helm::{
     KUBE_VERSION, RELEASE, chart_dir, chart_file, helm_binaries, newest_helm, refusal,
     render_chart, template, try_render_chart,
 };
-use crate::manifests::api_server::{existing_object, render_chart_beside};
+use crate::manifests::api_server::{existing_object, existing_pod, render_chart_beside};
 use crate::manifests::cluster_chart::assert_refused;
 
 /// Equal manifests also mean that no pod restarts when a running hive gets the name of its mode.
@@ -84,8 +84,7 @@ fn only_change_volumes_enters_or_leaves_the_persistent_mode() {
         let refusal = upgrade(existing_object("statefulsets", RELEASE, set), values);
         assert_refused(refusal, "change-volumes");
         // The script leaves only the pods.
-        let manifests =
-            upgrade(existing_object("pods", "redis-hive-0", json!({"spec": {}})), values);
+        let manifests = upgrade(existing_pod("redis-hive-0"), values);
         assert!(manifests.unwrap().contains("\nkind: StatefulSet\n"), "{values}");
     }
 }

@@ -12,7 +12,7 @@ use crate::helm::{
     AS_WITH_A_CLUSTER, KUBE_VERSION, RELEASE, both_helm_versions, chart_dir, cluster_chart_dir,
     newest_helm, refusal, template,
 };
-use crate::manifests::api_server::{existing_object, render_chart_beside};
+use crate::manifests::api_server::{existing_object, existing_pod, render_chart_beside};
 use crate::objects::{as_slice, expect_str, of_kind, parse_yaml};
 
 /// Helm 3 prints no notes without a cluster.
@@ -111,7 +111,8 @@ fn a_new_installation_must_mount_all_old_claims() {
     let of_hive = existing_object("persistentvolumeclaims", "data-mine-9-0", json!({}));
     let install = |size: &str, flag: Option<&str>| {
         let values = format!("{{fullnameOverride: mine, persistence: {{enabled: true}}, {size}}}");
-        let existing = claims.iter().chain(&of_hive).cloned().collect();
+        let pod = flag.and(existing_pod("mine-0-0"));
+        let existing = claims.iter().chain(&of_hive).chain(&pod).cloned().collect();
         render_chart_beside(&helm, &cluster_chart_dir(), existing, &values, flag.map(str::to_owned))
     };
     assert_text("cluster_claims_left", refusal(install("shards: 2", None)));
@@ -127,8 +128,7 @@ fn only_change_volumes_enlarges_the_volumes_and_nothing_switches_them_off() {
     let set = json!({"spec": {"volumeClaimTemplates": [claim]}});
     let set = existing_object("statefulsets", "mine-0", set);
     // The script leaves only the pods.
-    let volume = json!({"name": "data", "persistentVolumeClaim": {}});
-    let pod = existing_object("pods", "mine-0-0", json!({"spec": {"volumes": [volume]}}));
+    let pod = existing_pod("mine-0-0");
     let upgrade = |running: &Option<Value>, persistence| {
         let values = format!("{{fullnameOverride: mine, persistence: {persistence}}}");
         let (running, flag) = (Vec::from_iter(running.clone()), Some("--is-upgrade".to_owned()));
