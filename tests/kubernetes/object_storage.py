@@ -182,6 +182,8 @@ def with_bucket() -> Iterator[None]:
 @with_bucket()
 def hive() -> None:
     undo_flushall(back_up("redis-hive", SECURED + "mode: persistent\n"))
+    # The pods have to start again without the ServiceAccount, which this deletes.
+    run("helm", "rollback", "redis-hive", "1", "--wait")
     run("helm", "uninstall", "redis-hive", "--wait")
     for mode in ("available", "durable", "persistent"):
         restore("redis-hive", block(RESTORE, "mode: persistent", "yaml").replace("persistent", mode), 3)

@@ -150,6 +150,7 @@ fn no_service_account_is_created_unless_the_values_ask_for_one() {
             assert_eq!(of_kind(&objects, "ServiceAccount").count(), 0);
             for (object, pod) in pods(&objects) {
                 assert_eq!(pod["spec"]["serviceAccountName"], name, "{object}");
+                assert_eq!(pod["spec"]["serviceAccount"], name, "a rollback must remove both");
                 assert_eq!(pod["spec"]["automountServiceAccountToken"], false, "{object}");
             }
         }

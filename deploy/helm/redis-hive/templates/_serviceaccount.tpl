@@ -25,5 +25,8 @@ automountServiceAccountToken: {{ default false .account.automountServiceAccountT
 automountServiceAccountToken: {{ default false $own.mountsToken }}
 {{- with $own.name | default (include "redis-hive.serviceAccountName" (dict "root" .root "account" $shared)) }}
 serviceAccountName: {{ quote . }}
+{{- /* Kubernetes fills in this older field, and restores the name from it. Helm only removes what it has set, so after a
+rollback the pods would still need the deleted ServiceAccount. */}}
+serviceAccount: {{ quote . }}
 {{- end }}
 {{- end -}}
