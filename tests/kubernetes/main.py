@@ -7,15 +7,18 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import chdir, suppress
+from contextlib import chdir, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import applications
 import forgotten_values
 import installation
+import machines
+import network_policies
 import object_storage
 import out_of_memory
+import released
 import scenario
 import sharding
 import sharding_names
@@ -31,6 +34,7 @@ IN_ANY_CLUSTER = {
     "volumes": scenario.volumes,
     "new-hive": scenario.lose_all_pods,
     "rollback": scenario.rollback,
+    "claim-labels": scenario.claim_labels,
     "tls": scenario.tls,
     "installation": installation.installation,
     "installation-modes": installation.modes,
@@ -52,6 +56,13 @@ WITH_MACHINES = {
     "sharding-object-storage": object_storage.cluster,
     "out-of-memory": out_of_memory.hive,
     "sharding-out-of-memory": out_of_memory.cluster,
+    "no-zones": machines.no_zones,
+    "replace-machine": machines.replace_in_hive,
+    "sharding-replace-machine": machines.replace_in_cluster,
+    "from-released": released.hive,
+    "sharding-from-released": released.cluster,
+    "network-policies": network_policies.hive,
+    "sharding-network-policies": network_policies.cluster,
     "sharding": sharding.follow_manual,
     "sharding-dead-machine": sharding.dead_machines,
     "sharding-dead-replica": sharding.dead_replica,
@@ -70,6 +81,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/kubernetes/run", epilog=names, allow_abbrev=False)
     parser.add_argument("--kubeconfig", type=Path, metavar="FILE", help="use the current context of this file")
     parser.add_argument("--image", metavar="NAME:TAG", help="the image of redis-hive (default: that of the charts)")
+    parser.add_argument("--without-zones", action="store_true", help="remove the zone labels of our own cluster")
     parser.add_argument("--list", action="store_true", help="only print the selected scenarios")
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="default: all that the cluster allows")
     arguments = parser.parse_args()
@@ -80,6 +92,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"these scenarios need control over machines, so leave out --kubeconfig: {', '.join(refused)}")
     if arguments.kubeconfig and not arguments.kubeconfig.is_file():
         parser.error(f"--kubeconfig: {arguments.kubeconfig} is not a file")
+    if arguments.kubeconfig and arguments.without_zones:
+        parser.error("--without-zones changes the nodes, so leave out --kubeconfig")
     if arguments.image and ("@" in arguments.image or ":" not in arguments.image.rpartition("/")[2]):
         parser.error("--image needs a name with a tag, and no digest")
     arguments.scenarios = arguments.scenarios or list(allowed)
@@ -110,6 +124,7 @@ def play(function: Callable[[], None], image: str | None) -> None:
     except BaseException:
         with suppress(Exception, SystemExit):
             subprocess.run(["kubectl", "get", "events,pods", "--request-timeout=10s"])
+            subprocess.run(["kubectl", "logs", "--selector=app.kubernetes.io/component=upgrade-check"], timeout=10)
             for pod in scenario.list_pods("--selector=app.kubernetes.io/instance", "--request-timeout=10s"):
                 status = ["kubectl", "exec", pod["metadata"]["name"], "--container=hive", "--", "redis-hive", "status"]
                 subprocess.run(status, timeout=10)
@@ -131,7 +146,8 @@ def main() -> None:
         use_copy_of(arguments.kubeconfig or Path(os.environ["HIVE_OWN_KUBECONFIG"]), private)
         for name in arguments.scenarios:
             print(f"# {name}, in the namespace {NAMESPACE}", flush=True)
-            with TemporaryDirectory() as folder, chdir(folder), scenario.timed(name):
+            zones = machines.without_zones() if arguments.without_zones else nullcontext()
+            with zones, TemporaryDirectory() as folder, chdir(folder), scenario.timed(name):
                 play(SCENARIOS[name], arguments.image)
 
 

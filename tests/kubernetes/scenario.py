@@ -44,6 +44,8 @@ MAX_GAP = 5
 MAX_RESUME = 5
 # How long a hive without a running copy waits for its last volume, in seconds.
 VOLUME_WAIT = 30
+# Enough keys for every shard to get some.
+KEY_COUNT = 50
 # The application has the connect timeout that docs/connect/clients.md advises.
 APP_SETTINGS = """import os, testbed
 client = testbed.connect("redis-hive-write", 6379, 1, socket_connect_timeout=0.5, password=os.environ["REDIS_PASSWORD"])
@@ -108,6 +110,34 @@ def apply(file: str, **placeholders: str) -> None:
     for placeholder, value in (placeholders | {"NAMESPACE": NAMESPACE}).items():
         text = text.replace(placeholder, value)
     kubectl("apply", "--filename=-", stdin=text)
+
+
+def create(api_version: str, kind: str, name: str, spec: dict) -> None:
+    item = {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec}
+    kubectl("create", "--filename=-", stdin=json.dumps(item))
+
+
+def discard(release: str) -> None:
+    """Uninstalls a release, and does not let its last pods wait for somebody to take their data."""
+    run("helm", "uninstall", release)
+    kubectl("delete", "pods", f"--selector=app.kubernetes.io/instance={release}", "--now")
+
+
+def for_each_key(release: str, command: str) -> list[str]:
+    """Sends a command, with `{}` for the key, from a pod of a hive or a cluster. Returns the lines of the replies."""
+    pods = list_pods(f"--selector=app.kubernetes.io/instance={release}", "--field-selector=status.phase=Running")
+    pod = pods[0]["metadata"]
+    client = "valkey-cli -c" if "redis-hive/shard" in pod["labels"] else "redis-cli -p 6380"
+    script = f"seq {KEY_COUNT} | sed 's/.*/{command.format('key:&')}/' | {client} -a {PASSWORD}"
+    return output_of("kubectl", "exec", pod["name"], "--container=redis", "--", "sh", "-c", script).splitlines()
+
+
+def write_keys(release: str) -> None:
+    wait_until(f"{release} takes writes", lambda: for_each_key(release, "SET {} kept").count("OK") == KEY_COUNT)
+
+
+def count_keys(release: str) -> int:
+    return for_each_key(release, "GET {}").count("kept")
 
 
 def replace_default_image(old_repository: str, repository: str, tag: str) -> None:
@@ -795,6 +825,13 @@ def tasks() -> None:
         uninstall()
 
 
+def expect_quiet_probe(pod: str) -> None:
+    """The liveness probe has no password, so NOAUTH shows that its TLS handshake has worked."""
+    probe = kubectl("get", "pod", pod, "--output=jsonpath={..livenessProbe.exec.command}")
+    reply = kubectl("exec", pod, "--container=redis", "--", *json.loads(probe))
+    expect("NOAUTH" in reply, f"the probe gets: {reply}")
+
+
 def tls() -> None:
     """The manual's commands make a certificate, install the chart with it, and run `helm test`."""
     create_secret()
@@ -804,8 +841,25 @@ def tls() -> None:
     wait_until_stable()
     kubectl("exec", workload(), "--container=hive", "--", "redis-hive", "switchover")
     run("helm", "test", "redis-hive")
+    expect_quiet_probe("redis-hive-0")
     kubectl("delete", "secret", "redis-hive-tls")
     uninstall()
+
+
+def claim_labels() -> None:
+    """Kubernetes refuses any change of a claim template. The pods need not start for that, so they get no Secret."""
+    for chart, values in [("redis-hive", "mode=persistent"), ("redis-hive-cluster", "persistence.enabled=true")]:
+        command = ["helm", "upgrade", "--install", chart, f"deploy/helm/{chart}", "--no-hooks", f"--set={values}"]
+        notes = run(*command, "--set=persistence.labels.tier=first,persistence.annotations.owner=shop")
+        expect("persistence.labels" not in notes, f"the installation warns: {notes}")
+        claims = ["get", "pvc", f"--selector=tier=first,app.kubernetes.io/instance={chart}", "--output=yaml"]
+        wait_until("the claims have the label and the annotation", lambda: "owner: shop" in kubectl(*claims))
+        for change in (["--set=persistence.labels.tier=second"], []):
+            advice = re.findall("kubectl label pvc.*", run(*command, *change))[0]
+        run("helm", "rollback", chart, "1", "--no-hooks")
+        run_block(advice, KEY="tier", VALUE="second")
+        expect("owner: shop" not in kubectl(*claims), "the advised command has missed a claim")
+        discard(chart)
 
 
 def other_chart() -> None:

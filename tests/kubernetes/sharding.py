@@ -22,6 +22,7 @@ from scenario import (
     TIMEOUT,
     create_secret,
     documented,
+    expect_quiet_probe,
     kubectl,
     list_pods,
     refusal_of,
@@ -170,6 +171,7 @@ def restore_with_tls(backup: str) -> None:
     print(f"{'restore, with TLS':34} {seconds:5.0f} s {len(written):7} keys {lost:16} lost", flush=True)
     if lost:
         sys.exit("FAILED: the restored cluster lacks keys")
+    expect_quiet_probe(f"{NAME}-0-0")
 
 
 def follow_manual() -> None:
