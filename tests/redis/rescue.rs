@@ -11,7 +11,7 @@ use hive_test_support::client::ClientConfig;
 use hive_test_support::files::temp_dir;
 use hive_test_support::keys::missing_keys;
 use hive_test_support::namespaces::{configure, isolate};
-use hive_test_support::redis_server::RedisServer;
+use hive_test_support::redis_server::{RedisServer, unused_address};
 use hive_test_support::servers::{find_redis, tested_servers};
 use hive_test_support::settings::redis_settings;
 use hive_test_support::snapshots::assert_text;
@@ -223,6 +223,22 @@ async fn a_replica_is_saved_with_and_without_its_link() {
     replica.query(&["CONFIG", "SET", "replica-serve-stale-data", "yes"]);
     rescue(&mut driver, run_id).await;
     assert_eq!(file_names(&dir).len(), 1);
+}
+
+/// After a restore, the old master can drop its replicas between the order and the save.
+#[tokio::test]
+async fn a_replica_that_has_just_lost_its_link_is_saved() {
+    let Some(binary) = find_redis() else { return };
+    let (dir, server) = (temp_dir(), master_with_keys(&binary, 20));
+    let (mut driver, run_id) = start_driver(&server, &dir, NO_LIMIT).await;
+    let gone = unused_address().to_string();
+    let (host, port) = gone.rsplit_once(':').expect("a port");
+    server.config_set("replica-serve-stale-data", "yes");
+    server.query(&["REPLICAOF", host, port]);
+    rescue(&mut driver, run_id).await;
+    let files = file_names(&dir);
+    let [file] = &files[..] else { panic!("{}", rescue_failure(&driver)) };
+    assert_eq!(server_from_file(&binary, &dir, file).replication_info().keys, 20);
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::atomic_file::{TEMP_SUFFIX, TempFile};
 use super::key_dump::dump_keys;
-use super::transfer::{FullSyncHeader, RdbChunk, receive_rdb};
+use super::transfer::{FullSyncHeader, NO_MASTER_LINK, RdbChunk, receive_rdb};
 use crate::client::{Connector, Endpoint};
 use crate::diagnostics::StatusRegistry;
 use crate::timing::{
@@ -98,7 +98,13 @@ impl RescueTask {
                 move |header, chunks| rescue_dir.write(header, SpacePolicy::EvictOldest, chunks);
             let _ = result_tx.send(match is_detached {
                 true => dump_keys(connector, write).await,
-                false => receive_rdb(connector, COPY_STALL_TIMEOUT, write).await,
+                false => match receive_rdb(connector.clone(), COPY_STALL_TIMEOUT, write.clone())
+                    .await
+                {
+                    // A deposed master drops its replicas, perhaps just after this order.
+                    Err(reason) if reason == NO_MASTER_LINK => dump_keys(connector, write).await,
+                    result => result,
+                },
             });
             drop(finished_guard);
         };

@@ -119,11 +119,13 @@ async fn join_writer<T>(
     }
 }
 
+pub(super) const NO_MASTER_LINK: &str = "a replica without a link to its master sends no copies";
+
 fn describe_transfer_error(error: StreamingError) -> String {
     match error {
         StreamingError::Busy => "Redis is busy".to_owned(),
         StreamingError::Refused(text) if text.starts_with("NOMASTERLINK") => {
-            "a replica without a link to its master sends no copies".to_owned()
+            NO_MASTER_LINK.to_owned()
         }
         StreamingError::Refused(text) if text.starts_with("MASTERDOWN") => {
             "a replica that refuses stale data sends no copies while its master is out of reach"
