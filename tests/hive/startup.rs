@@ -3,13 +3,15 @@
 use std::net::IpAddr;
 
 use hive_local::nodes::NodePart;
+use hive_status::problem::Code;
 use hive_test_support::keys::{assert_all_have_keys, get, put_with_retry, write_keys};
+use hive_test_support::namespaces::{isolate, set_firewall};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 
 use crate::helpers::checks::assert_hive_works;
 use crate::helpers::hive::{Hive, all_but};
-use crate::helpers::problems::read_status;
+use crate::helpers::problems::{problems_with, read_status, wait_for_status};
 
 #[test]
 fn three_empty_nodes_accept_writes() {
@@ -18,6 +20,27 @@ fn three_empty_nodes_accept_writes() {
     // The write succeeds before `--bootstrap-timeout`, so the nodes have not waited for that.
     put_with_retry(&hive, 1, "first", "write");
     assert_hive_works(&mut hive);
+}
+
+/// The network policies of k3s reject all connections from and to a new pod for its first seconds. As
+/// an empty master, that pod would acknowledge writes which are discarded afterwards.
+#[test]
+fn a_new_node_that_the_network_rejects_does_not_begin_a_second_hive() {
+    let Some(mut hive) = isolate().then(|| Hive::with_nodes(1)).flatten() else { return };
+    let keys = write_keys(&hive, 1, "kept", 20, 0);
+    let reject = "tcp flags == syn reject with tcp reset";
+    set_firewall(&format!(
+        "tcp dport 6390 {reject}\nip daddr {} tcp dport 6379 {reject}",
+        hive.ip(1)
+    ));
+    hive.start(2);
+    wait_for_status(&hive, 2, "it has tried both ports", |status| {
+        assert!(status.leader.is_none(), "the empty node leads");
+        problems_with(status, Code::WaitsForNode).any(|it| it.text.contains("NetworkPolicy"))
+    });
+    set_firewall("");
+    hive.wait_until_stable();
+    assert_all_have_keys(&mut hive, 2, &keys);
 }
 
 /// The pod of a follower is replaced, then the pod of the leader. Each new pod has another address

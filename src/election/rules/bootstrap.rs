@@ -26,8 +26,7 @@ enum AddressFinding {
     Unclear(String),
     /// The address does not answer. The node waits for `--bootstrap-timeout`.
     Silent(String),
-    /// A node may start there soon, with data from its disk. The node waits for
-    /// `--bootstrap-timeout`.
+    /// A node with data may answer there soon. The node waits for `--bootstrap-timeout`.
     MayStart(String),
 }
 
@@ -194,6 +193,14 @@ fn classify_address(facts: &Facts, addr: NodeId) -> AddressFinding {
         // After a power cut the servers return one by one.
         (Some(DialResult::Refused), Some(RedisState::Gone)) if has_data_from_disk(facts) => {
             AddressFinding::MayStart(format!("{addr} may start later, with newer data"))
+        }
+        // Some network plugins reject all connections of a new pod for its first seconds.
+        (Some(DialResult::Refused), Some(RedisState::Gone))
+            if !facts.settings.fixed_peers.contains(&addr) && facts.peers.get(node).is_none() =>
+        {
+            AddressFinding::MayStart(format!(
+                "{addr} refuses connections: it is starting, or a NetworkPolicy still hides its data"
+            ))
         }
         (Some(DialResult::Refused), Some(RedisState::Gone)) => AddressFinding::NoData,
         (Some(DialResult::Refused), None) => {
