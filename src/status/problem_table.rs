@@ -357,11 +357,12 @@ with_cluster_problems! {
     SecondWorkload "second-workload" Risk
         says "pods without the hive's settings, such as {}, run beside its voting pods"
         means "The chart was probably applied without its values, which has started a Deployment beside the StatefulSet. The extra pods have no quorum, so writes can stop, or be acknowledged without a replica. This does not end by itself."
-        advice ["Look for a Deployment and a StatefulSet with the same name. If the Deployment is the older one, stop here, and follow the manual:",
+        advice ["[kubernetes] Look for a Deployment and a StatefulSet with the same name. If the Deployment is the older one, stop here, and follow the manual:",
             "$ {kubectl} get deployments,statefulsets",
-            "Restart no pod of the StatefulSet, because the apply has also replaced its settings. Apply the chart again with your complete values.",
-            "Delete the Deployment, with its name in place of NAME. The pods of the StatefulSet keep the data:",
-            "$ {kubectl} delete deployment NAME"]
+            "[kubernetes] Restart no pod of the StatefulSet, because the apply has also replaced its settings. Apply the chart again with your complete values.",
+            "[kubernetes] Delete the Deployment, with its name in place of NAME. The pods of the StatefulSet keep the data:",
+            "$ {kubectl} delete deployment NAME",
+            "[elsewhere] Stop the extra pods, or give them the settings of the others."]
         see "operate/forgotten-values.md#a-deployment-runs-beside-the-statefulset";
     ModeLowered "mode-lowered" Risk
         says "the hive began to leave the durable mode at {}: this sidecar has no --sync-replicas"

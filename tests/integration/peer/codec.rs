@@ -107,7 +107,8 @@ fn an_older_heartbeat_lacks_the_newer_fields() {
         });
         let data_set = heartbeat.data_set.map(|it| 2 + 20 * usize::from(it.held_back.is_some()));
         let history = heartbeat.history.map(|it| {
-            48 + 8 * usize::from(it.since.is_some()) + 24 * usize::from(it.loss.is_some())
+            let times = it.since.iter().chain(&it.mode_lowered_at).count();
+            49 + 8 * times + 24 * usize::from(it.loss.is_some())
         });
         let since_1_13 = 1 + 1 + history.unwrap_or(0);
         let since_1_11 =
