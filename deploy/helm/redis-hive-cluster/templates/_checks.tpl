@@ -19,7 +19,7 @@
 {{- if .Values.persistence.enabled }}{{ include "redis-hive.checks.claimOwner" . }}{{ end -}}
 {{- with include "redis-hive-cluster.findings" . -}}
 {{- /* Argo CD renders each upgrade as an installation, but without `lookup`. */ -}}
-{{- if and (include "redis-hive.seesKubernetes" $) (include "redis-hive.changes" $ | fromJson).isNew }}{{ trim . | fail }}{{ end -}}
+{{- if and $.Release.IsInstall (include "redis-hive.seesKubernetes" $) (include "redis-hive.changes" $ | fromJson).isNew }}{{ trim . | fail }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
