@@ -71,7 +71,8 @@ def reinstall_with_fewer_shards() -> None:
     error = refusal_of(*HELM_UPGRADE, f"--set={VALUES},shards=3")
     if "shards=4" not in error:
         sys.exit(f"FAILED: the refusal of three shards does not name the way out: {error}")
-    run_block(install)
+    # The manual says to repeat all values of the earlier installation.
+    run_block(f"{install.rstrip()} --set persistence.size=16Gi")
 
     def shrink() -> None:
         wait_until_complete(3)
