@@ -114,6 +114,7 @@ fn a_hive_that_began_anew_is_followed() {
     // Frozen first, so that the second node does not report the loss of the first.
     (1..=2).for_each(|host| hive.freeze(host, NodePart::Sidecar));
     (1..=2).for_each(|host| hive.kill(host, NodePart::Both));
+    hive.dns().unlist(hive.ip(2));
     let holds = || proxy.log().matches("clients_held").count();
     let earlier = holds();
     hive.restart(1, NodePart::Sidecar);

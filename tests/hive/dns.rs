@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hive_local::nodes::{NodePart, PEER_PORT};
 use hive_status::ReportedRole;
@@ -107,14 +107,28 @@ fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
     hive.wait_until_stable_for(LONG_TIMEOUT);
 }
 
-/// Neither the start nor a failover waits for a timeout, and the address is reported.
+/// The address may be that of a node with data, whose network still rejects new pods.
+#[test]
+#[ignore = "a part of `tests/run all`"]
+fn a_dead_address_delays_a_new_hive_by_the_bootstrap_timeout() {
+    let flags = ["--peer-timeout=3s", "--bootstrap-timeout=5s"];
+    let Some(mut hive) = Hive::with_flags(0, &flags) else { return };
+    hive.dns().list(hive.ip(200));
+    let started = Instant::now();
+    hive.start_nodes(3, &[]);
+    assert!(started.elapsed() >= Duration::from_secs(5));
+}
+
+/// A failover waits for no timeout, and the address is reported.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn dns_lists_a_dead_address() {
-    let Some(mut hive) = Hive::with_nodes(0) else { return };
+    let Some(mut hive) = Hive::with_nodes(3) else { return };
     let dead = hive.ip(200);
     hive.dns().list(dead);
-    hive.start_nodes(3, &[]);
+    for host in 1..=3 {
+        wait_for_problem(&hive, host, Code::NodeSilent, &format!("{dead}:{PEER_PORT}"));
+    }
     assert_failover_works(&mut hive, "kept");
     let leader = hive.wait_until_stable().leader;
     wait_for_problem(&hive, leader, Code::NodeSilent, &format!("{dead}:{PEER_PORT}"));

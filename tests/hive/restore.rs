@@ -412,8 +412,10 @@ fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     // With only backups of another name the hive waits, because it may have been renamed. Node 1
     // must not find itself alone, so the node with the backup starts first.
     add_backup(&hive, 2, "earlier.name", 2, &newer);
+    hive.dns().unlist(hive.ip(1));
     start_restoring_node(&mut hive, 2, &[]);
     wait_for_first_problem(&hive, 2, Code::OtherBackups);
+    hive.dns().list(hive.ip(1));
     hive.restart(1, NodePart::Both);
     wait_for_first_problem(&hive, 1, Code::OtherBackups);
     assert_eq!(hive.agreement(&[1, 2]), None, "the hive has begun empty");
