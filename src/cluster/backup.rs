@@ -36,8 +36,8 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes a backup below `dir` with files from the servers, and then deletes the old backups of
-/// this cluster there. Returns the directory of the new backup, and that of a spared one. It first
-/// waits up to `retry_for` for the sidecars.
+/// this cluster there. Returns the directories of the new backup and of an old one that pruning
+/// has spared. It first waits up to `retry_for` for the sidecars.
 ///
 /// # Errors
 ///

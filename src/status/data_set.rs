@@ -118,7 +118,7 @@ impl ExpectedBackup {
             Some(data) if data.since.as_ref() >= Some(&self.since) => {
                 ("loaded", format!("The backup {name} was loaded at {time}."))
             }
-            // The data does not remember its file, and may be that of an earlier installation.
+            // The name of the file is not recorded, so an earlier installation may have loaded it.
             Some(_) => (
                 "loaded-earlier",
                 format!(

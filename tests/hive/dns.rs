@@ -107,7 +107,7 @@ fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
     hive.wait_until_stable_for(LONG_TIMEOUT);
 }
 
-/// The address may be that of a node with data, whose network still rejects new pods.
+/// The address may belong to a node with data, whose network still rejects new pods.
 #[test]
 #[ignore = "a part of `tests/run all`"]
 fn a_dead_address_delays_a_new_hive_by_the_bootstrap_timeout() {
