@@ -47,6 +47,8 @@ pub struct FaultPlan {
     pub sync: bool,
     /// The faults are mild, and no acknowledged write may be lost (INV-43).
     pub lossless: bool,
+    /// Some runs end with a fault that lasts (INV-51).
+    pub lasting_faults: bool,
     /// Every third seed has restores and imports among its faults. Some of these hives are standby
     /// sites, and some have `--restore-from`.
     pub operations: bool,
@@ -77,6 +79,7 @@ impl FaultPlan {
             members: false,
             sync: false,
             lossless: false,
+            lasting_faults: true,
             operations: true,
             persistence: None,
             people: false,
@@ -131,6 +134,7 @@ impl FaultPlan {
             mix: FaultMix::changes(),
             duration,
             lossless: true,
+            lasting_faults: false,
             operations: false,
             ..FaultPlan::general()
         }
@@ -199,9 +203,11 @@ impl FaultPlan {
     }
 
     /// A plan that switches off one rule of the election (`ablation`). `mix` holds only the faults
-    /// against which that rule protects.
+    /// against which that rule protects. There is no lasting fault, because one partition loses
+    /// hundreds of writes with or without the rule.
     pub fn with_mix(mix: FaultMix, ablation: Ablation) -> FaultPlan {
-        FaultPlan { hosts: (2, 6), mix, ablation, operations: false, ..FaultPlan::general() }
+        let plan = FaultPlan { operations: false, lasting_faults: false, ..FaultPlan::general() };
+        FaultPlan { hosts: (2, 6), mix, ablation, ..plan }
     }
 }
 
@@ -334,7 +340,7 @@ fn run_seed(plan: &FaultPlan, seed: u64, logging: bool) -> RunOutcome {
         world.choose_own_data();
     }
     world.finish_operations();
-    if !plan.lossless && seed.is_multiple_of(LASTING_FAULT_EVERY) {
+    if plan.lasting_faults && seed.is_multiple_of(LASTING_FAULT_EVERY) {
         world.strike_sound_hive(&mut rng);
     }
     // If every copy is gone, the empty nodes first wait `--bootstrap-timeout` for silent addresses.
