@@ -89,12 +89,14 @@ pub(crate) fn require_no_data_anywhere(
     require_no_peer_data(facts)?;
     require_no_redis_data(facts)?;
     require_all_members(facts)?;
-    for (addr, _) in facts.addresses.listed() {
+    for (addr, address) in facts.addresses.listed() {
+        // DNS may have answered late, for example because the network rejected the queries too.
+        let waited = facts.time_without_copy().min(facts.elapsed(address.added_at()));
         match classify_address(facts, addr) {
             AddressFinding::NoData => {}
             AddressFinding::Unclear(reason) => return Err(WaitKind::Node.with_text(reason)),
             AddressFinding::Silent(reason) | AddressFinding::MayStart(reason)
-                if facts.time_without_copy() < facts.settings.bootstrap_timeout =>
+                if waited < facts.settings.bootstrap_timeout =>
             {
                 return Err(WaitKind::Node.with_text(reason));
             }

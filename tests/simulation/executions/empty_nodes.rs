@@ -3,10 +3,12 @@
 
 use hive_election::NodeRole;
 use hive_simulation::history::Dataset;
-use hive_simulation::network::{DnsMode, Ports};
+use hive_simulation::network::{DnsMode, PathState, Ports};
 use hive_simulation::redis::ReplicaLink;
 use hive_simulation::scenario::{A, B, C, default_config, run_on_hive, run_scenario};
 use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::one_sync_replica;
 
 /// C holds the data behind a partition, while the new, empty nodes A and B elect a leader. When the
 /// partition heals, their majority must not wipe C's data.
@@ -140,6 +142,56 @@ fn no_empty_node_leads_before_dns_answers() {
         w.expect(5 * SEC, "one leader", |w| w.agreed_leader().is_some());
         w.assert_converges_without_loss(5 * SEC);
         assert_eq!(w.masters_announced(), 1);
+    });
+}
+
+/// Replaces C by an empty node whose connections the network rejects, in both directions.
+fn start_rejected_node(w: &mut World) {
+    w.crash_node(C);
+    for (from, to) in [(A, C), (B, C), (C, A), (C, B)] {
+        w.set_path(from, to, Ports::Both, PathState::Refused);
+    }
+    w.start_node(C);
+}
+
+/// The network lets a new node reach DNS late, and the other nodes later still. The time in which
+/// it knew no address must not count as waiting for them.
+#[test]
+fn an_empty_node_waits_for_an_address_from_when_it_learns_of_it() {
+    run_on_hive(3, default_config, |w| {
+        w.dns.set_mode(C, DnsMode::Failing);
+        start_rejected_node(w);
+        w.run_for(25 * SEC);
+        w.dns.set_mode(C, DnsMode::Live);
+        w.assert_always(9 * SEC, "C waits", |w| !w.is_master(C));
+        w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+#[test]
+fn with_a_quorum_a_rejected_node_waits_without_a_limit() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        start_rejected_node(w);
+        w.start_writers();
+        w.assert_always(40 * SEC, "C waits", |w| !w.is_master(C));
+        w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// A rejection that lasts is a partition, in which both sides serve. The new node has more keys
+/// in the end, and must still lose.
+#[test]
+fn without_a_quorum_a_rejected_node_never_replaces_the_older_data() {
+    run_on_hive(3, default_config, |w| {
+        let expected = w.data(A);
+        start_rejected_node(w);
+        w.expect(15 * SEC, "C starts empty", |w| w.routes_to(C, C));
+        w.write_some(C, 50);
+        w.heal_network();
+        w.assert_converges_to(10 * SEC, expected);
     });
 }
 
