@@ -407,8 +407,8 @@ impl Cluster {
     pub fn assert_undisturbed(&self, writer: Writer) {
         wait_for_writes(&writer);
         let written = writer.stop();
-        written.assert_no_errors();
         self.assert_has(&written.acked);
+        written.assert_no_errors();
     }
 
     /// Writes `count` keys that start with `prefix`, and returns them.
