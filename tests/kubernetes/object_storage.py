@@ -127,6 +127,12 @@ def undo_flushall(path: str) -> None:
     suspend, choose, *steps = documented(*FLUSHALL)
     if path not in run_block(suspend + choose):
         sys.exit(f"FAILED: the manual does not lead to {path}")
+    rclone = Path(run(str(ROOT / "tests/object_storage/install")).strip(), "rclone")
+    listing = run_block(block(BACKUP, "rclone lsf"), YOUR_ACCESS_KEY="reader", YOUR_SECRET_KEY="reader-secret",
+                        shop=NAMESPACE, rclone=str(rclone))
+    sizes = {name: int(size) for name, size in re.findall(r"(\S+)/dump.rdb (\d+)", listing)}
+    if len(sizes) != 2 or max(sizes, key=sizes.__getitem__) != Path(path).name:
+        sys.exit(f"FAILED: {path} is not the larger backup in this list: {listing}")
     values = block(RESTORE, "mode: persistent", "yaml").replace("persistent", "available")
     Path("restored-values.yaml").write_text(re.sub(r"shop/\S+", path, values))
     run_block(block(RESTORE, "helm install restored deploy/helm/redis-hive "))
