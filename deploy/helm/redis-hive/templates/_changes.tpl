@@ -115,7 +115,7 @@ If you have only forgotten a value, upgrade again with it. This command shows th
 {{- end -}}
 {{- if $unused -}}
 {{- $flag := list .root }}{{ range $value, $setting := $needed }}{{ $flag = append $flag (print $value "=" $setting) }}{{ end -}}
-{{- printf "confirm %s: an earlier installation has left the PersistentVolumeClaims %s, and no pod would use them. They may hold your only copy of the data. To continue with that data, add `%s`, and repeat the other values of that installation, above all its memory. Otherwise the PersistentVolumeClaims stay as they are, and the pods start without their data.\n" (keys $needed | sortAlpha | join ", ") (join " " $unused) (include "redis-hive.setFlag" $flag) -}}
+{{- printf "confirm %s: an earlier installation has left the PersistentVolumeClaims %s, and no pod would use them. They may hold your only copy of the data. To continue with that data, add `%s`, and repeat the other values of that installation, above all its memory%s. Otherwise the PersistentVolumeClaims stay as they are, and the pods start without their data.\n" (keys $needed | sortAlpha | join ", ") (join " " $unused) (include "redis-hive.setFlag" $flag) (empty $new.shards | ternary "" " and podServices.enabled") -}}
 {{- end -}}
 {{- if and (gt $size (include "redis-hive.volumeBytes" .root | int64)) (eq (toString $new.redis.resources.limits.memory) "1Gi") -}}
 {{- $mebibytes := div (add $size 1048575) 1048576 -}}
@@ -137,7 +137,7 @@ If you have only forgotten a value, upgrade again with it. This command shows th
 {{- /* The manual repeats a failed download in this way, and the volumes of that attempt are empty. */ -}}
 {{- printf "warn the backup is not loaded if the PersistentVolumeClaims %s already have data. `redis-hive status` says whether it was.\n" (join " " $used) -}}
 {{- else if and $restore $used -}}
-{{- printf "confirm %s: the backup would not be loaded, because the pods would continue with the data on the PersistentVolumeClaims %s. To restore the backup, install under another release name, which leaves those volumes untouched. To continue with their data, leave %s out.\n" $restore (join " " $used) $restore -}}
+{{- printf "confirm %s: the backup would not be loaded, because the pods would continue with the data on the PersistentVolumeClaims %s. To restore the backup, install under another release name, which leaves those volumes untouched. To continue with their data, leave %s out. You can still get the backup's data afterwards: docs/operate/restore.md#after-a-flushall\n" $restore (join " " $used) $restore -}}
 {{- else if and $restore $stopping -}}
 {{- printf "confirm %s: the backup would not be loaded, because pods of the earlier installation are still stopping, and would hand their data to the new pods. Install under another release name, or wait until they are gone: %s\n" $restore $wait -}}
 {{- else if and $used $stopping (not (include "redis-hive.existing.hasClaim" (first $stopping))) -}}
